@@ -51,7 +51,8 @@ pub use rules::{
     StoredGroup, TenantRules,
 };
 pub use series_deletions::{
-    DeletionChange, DeletionPhase, Effect, Findings, SERIES_DELETION_BYTES_MAX, SeriesDeletion,
+    Correction, DeletionChange, DeletionPhase, Effect, Findings, REVISION_LABEL,
+    SERIES_DELETION_BYTES_MAX, SeriesDeletion,
 };
 pub use settings::{BucketKind, LostDisk, NodeSettings, Settings};
 

@@ -696,6 +696,13 @@ groups:
             and last_over_time(granary_rule_incomplete_end_timestamp_seconds[1h]) > time() - 3600)`
             $labels.namespace $labels.job $labels.tenant | query }}{{ .Value | humanizeTimestamp }}{{ end }}
             to {{ $value | humanizeTimestamp }}.
+          description: >-
+            When that hour has ended, run: granary rules backfill --replace --tenant={{ $labels.tenant }}
+            {{ range printf `min(last_over_time(granary_rule_incomplete_start_timestamp_seconds{
+            namespace=%q, job=%q, tenant=%q}[1h])
+            and last_over_time(granary_rule_incomplete_end_timestamp_seconds[1h]) > time() - 3600)`
+            $labels.namespace $labels.job $labels.tenant | query }}--start={{ printf "%.3f" .Value }}{{ end }}
+            --end={{ printf "%.3f" $value }}
           runbook_url: https://example.org/granary/runbooks#granaryrecordedincomplete
 
       - alert: GranaryRuleFilesInvalid

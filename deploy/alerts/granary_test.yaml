@@ -1055,6 +1055,9 @@ tests:
               summary: >-
                 Rules of tenant a have recorded from incomplete data from
                 1970-01-01 02:00:00 +0000 UTC to 1970-01-01 02:07:00 +0000 UTC.
+              description: >-
+                When that hour has ended, run: granary rules backfill --replace --tenant=a
+                --start=7200.000 --end=7620.000
               runbook_url: https://example.org/granary/runbooks#granaryrecordedincomplete
 
   - name: GranaryRuleFilesInvalid

@@ -18,6 +18,7 @@ use self::wire::{Counts, Deletions, Job, Outcome, Part, Plan, STEPS_MAX};
 mod tests;
 pub(crate) mod wire;
 
+pub(crate) const HOUR_MS: i64 = 3_600_000;
 /// Results are stored at the end of each range of blocks, and when they have so many bytes.
 const BLOCK_BYTES: usize = 128 << 20;
 const FIRST_STEPS: i64 = 360;
@@ -71,6 +72,8 @@ pub struct Backfill {
     pub parameters: Vec<(&'static str, String)>,
     pub(crate) has_exact_labels: bool,
     pub(crate) allows_missing: bool,
+    /// Set if the results become this revision of a correction.
+    pub(crate) revision: Option<String>,
 }
 
 /// What a backfill has done.
@@ -216,7 +219,7 @@ impl<'r> Run<'r> {
         while let steps @ 1.. = cursor.steps_before(end_ms) {
             self.show(&format!("{} {}", date(cursor.next_ms), cursor.job.metric));
             let part = Part {
-                job: cursor.job.clone(),
+                job: Job { inputs: BTreeMap::new(), ..cursor.job.clone() },
                 first_ms: cursor.next_ms,
                 steps,
                 has_exact_labels: self.backfill.has_exact_labels,
@@ -277,7 +280,8 @@ impl<'r> Run<'r> {
             ("deleted_ms", self.deletions.last_ms.to_string()),
             ("of_all", self.deletions.of_all.to_string()),
         ];
-        let all = Vec::from_iter(tenant.chain(own).chain(part.map(|part| ("part", part))));
+        let mut all = Vec::from_iter(tenant.chain(own).chain(part.map(|part| ("part", part))));
+        all.extend(self.backfill.revision.clone().map(|id| ("revision", id)));
         self.insist(false, "rules/backfill/results", &all)
     }
 

@@ -14,17 +14,22 @@ mod command;
 mod compact;
 mod compare;
 mod completions;
+mod correction;
 mod error;
+mod export;
 mod flags;
 mod grid;
 mod import;
 mod login;
 mod memory;
 mod node;
+mod notation;
 mod pairs;
 mod pre_stop;
 mod preview;
+mod progress;
 mod queries;
+mod query;
 mod remote;
 mod restore;
 mod retention;
@@ -79,7 +84,12 @@ fn run(
     run_node: &dyn Fn(Config) -> RunFuture,
     wall_clock_ms: fn() -> i64,
 ) -> ExitCode {
-    let arguments = match flags::prepare(arguments.into_iter().collect()) {
+    let mut arguments = Vec::from_iter(arguments);
+    if arguments.get(1).is_some_and(|first| first == "help") {
+        arguments.remove(1);
+        arguments.push("--help".into());
+    }
+    let arguments = match flags::prepare(arguments) {
         Ok(arguments) => arguments,
         Err(error) => return finish(Err(error)),
     };
@@ -105,6 +115,8 @@ fn run(
             finish(settings::text_of(arguments, wall_clock_ms()).and_then(|text| print(&text)))
         }
         ("compare", arguments) => finish(compare::run(arguments, wall_clock_ms())),
+        ("export", arguments) => finish(export::run(arguments, wall_clock_ms)),
+        ("query", arguments) => finish(query::run(arguments, wall_clock_ms())),
         ("import", arguments) => finish(import::run(arguments, wall_clock_ms)),
         (name, arguments) => finish(text_of(name, arguments).and_then(|text| print(&text))),
     }

@@ -60,6 +60,7 @@ pub use admission::Admission;
 pub use error::ReadError;
 pub use exemplars::{SeriesExemplars, selectors_of};
 pub use fanout::{Answer, Fanout, Sources};
+pub(crate) use hiding::Staged;
 pub(crate) use notices::Notice;
 pub(crate) use querier::Across;
 pub use querier::{Querier, QueryOptions, QueryParts};

@@ -11,6 +11,7 @@ mod relabel;
 mod repair;
 mod runs;
 mod series;
+mod sieve;
 mod text;
 mod victoria;
 
@@ -31,6 +32,7 @@ use crate::objstore::Bucket;
 use local::OpenBlock;
 
 pub use mimir::{Folder, Writer, folders};
+pub use sieve::{Sieve, Sifted};
 pub use text::{SORT_BYTES, TextOptions};
 pub use victoria::{ExportOptions, Exporter, accounts_in};
 
@@ -38,8 +40,7 @@ pub use victoria::{ExportOptions, Exporter, accounts_in};
 const SOURCE: &str = "import";
 const OVERLAP: &str = "an earlier import into this tenant covers the same times. An import \
     replaces nothing: where both have a sample of a series at one time, queries return the greater \
-    value. To correct values, delete the series with a selector such as {job=\"a\",fix=\"\"}, and \
-    import them with --label=fix=1";
+    value. To correct values, import them with --replace";
 const DAY_MS: i64 = 86_400_000;
 const PART_BYTES: u64 = 16 << 20;
 /// An older unfinished upload is not resumed: nodes may look for blocks of that age only once an
@@ -91,6 +92,8 @@ pub struct Importer<'a> {
     inventory: Inventory,
     /// See [`Importer::set_scratch`].
     scratch: Option<PathBuf>,
+    sieve: Sieve,
+    sifted: Sifted,
     has_warned_of_overlap: bool,
     is_dry: bool,
     rereads: bool,
@@ -132,6 +135,8 @@ impl<'a> Importer<'a> {
             target,
             inventory,
             scratch: None,
+            sieve: Sieve::default(),
+            sifted: Sifted::default(),
             has_warned_of_overlap: false,
             is_dry: false,
             rereads: false,
@@ -246,11 +251,24 @@ impl<'a> Importer<'a> {
                  writable --tmp-dir"
             ))
         })?;
-        let (dir, copy) = relabel::with_labels(block, &contested, &self.files, scratch).await?;
-        let block = OpenBlock::verified(self.files.as_ref(), &dir, &copy).await;
-        // Its files stay open.
-        self.files.remove_dir_all(&dir).map_err(StorageError::failed("remove", dir.display()))?;
+        let copy = relabel::with_labels(block, &contested, &self.files, scratch, |_, all| Ok(all));
+        let (dir, copy) =
+            copy.await?.ok_or_else(|| StorageError::Invalid("it has no samples".into()))?;
         thanos.labels.retain(|name, _| !contested.contains_key(name));
+        self.open_copy(&dir, copy, meta).await
+    }
+
+    /// Opens and removes the copy of a block, and changes `meta` to fit it.
+    async fn open_copy(
+        &self,
+        dir: &Path,
+        copy: BlockMeta,
+        meta: &mut BlockMeta,
+    ) -> Result<OpenBlock, StorageError> {
+        let block = OpenBlock::verified(self.files.as_ref(), dir, &copy).await;
+        // Its files stay open.
+        self.files.remove_dir_all(dir).map_err(StorageError::failed("remove", dir.display()))?;
+        let thanos = meta.thanos.get_or_insert_default();
         thanos.index_stats = copy.thanos.unwrap_or_default().index_stats;
         // The writer cannot count the samples of downsampled chunks.
         if thanos.downsample.resolution == 0 {
@@ -262,7 +280,8 @@ impl<'a> Importer<'a> {
     }
 
     /// Uploads the files of a verified block, then `meta`, which [`Importer::meta_for`] made.
-    async fn upload(&mut self, block: &OpenBlock, mut meta: BlockMeta) -> Result<(), StorageError> {
+    async fn upload(&mut self, block: OpenBlock, mut meta: BlockMeta) -> Result<(), StorageError> {
+        let Some(block) = self.sift(block, &mut meta).await? else { return Ok(()) };
         let store = self.bucket.store().as_ref();
         if !self.has_warned_of_overlap && self.inventory.overlaps(&meta) {
             self.has_warned_of_overlap = true;

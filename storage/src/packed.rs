@@ -86,6 +86,12 @@ impl PackedSeries {
 
     /// Keeps the series that a filter lets through. The others' pairs and chunks stay in memory.
     pub fn retain_shards(&mut self, filter: &ShardFilter) {
+        self.retain_shards_without(filter, "");
+    }
+
+    /// The same, as if no series had a label of this name.
+    pub fn retain_shards_without(&mut self, filter: &ShardFilter, name: &str) {
+        let ignored = self.pairs.numbers_of(name);
         let mut labels = Vec::new();
         for group in &mut self.groups {
             let mut filter = filter.of(&group.tenant);
@@ -93,7 +99,10 @@ impl PackedSeries {
             for index in 0..group.len() {
                 proto::throttle::point();
                 let numbers = group.numbers(index);
-                self.pairs.write(numbers, &mut labels);
+                labels.clear();
+                for number in numbers.iter().filter(|number| !ignored.contains(number)) {
+                    labels.extend_from_slice(self.pairs.bytes_of(*number));
+                }
                 if filter.takes_labels(&labels) {
                     kept.numbers.extend_from_slice(numbers);
                     kept.chunks.extend_from_slice(group.chunks_of(index));
@@ -225,6 +234,12 @@ impl PackedPairs {
     pub fn values_of(&self, name: &str) -> impl Iterator<Item = &str> {
         let named = self.raw_texts().filter(move |[own, _]| *own == name.as_bytes());
         named.map(|[_, value]| text(value))
+    }
+
+    /// The pairs with this name.
+    fn numbers_of(&self, name: &str) -> Vec<u32> {
+        let all = (0..).zip(self.raw_texts());
+        all.filter(|(_, [own, _])| *own == name.as_bytes()).map(|(number, _)| number).collect()
     }
 
     fn raw_texts(&self) -> impl Iterator<Item = [&[u8]; 2]> {

@@ -79,7 +79,7 @@ impl Change {
             }
             Change::Restore { part, .. } if matches!(**part, Part::Pairs(_)) => PAIRS_VERSION,
             Change::NextGeneration { .. } | Change::Restore { .. } => 7,
-            Change::DeleteSeries(_) => SERIES_DELETIONS_VERSION,
+            Change::DeleteSeries(change) => change.version(),
             Change::SwitchDomain { .. } => ZONES_VERSION,
             Change::Place { .. } | Change::ReportRemains { .. } => PLACEMENT_VERSION,
             Change::Expiry(_) => EXPIRY_VERSION,

@@ -13,7 +13,10 @@ use serde::{Deserialize, Serialize};
 
 use super::{ClusterState, ForeignBlocks};
 
+mod corrections;
 mod places;
+
+pub use corrections::{Correction, REVISION_LABEL};
 
 pub(super) const SERIES_DELETIONS_VERSION: u32 = 8;
 /// Most deletions on record for a tenant, and for the cluster. Old ones that have ended make room.
@@ -64,6 +67,9 @@ pub struct SeriesDeletion {
     pub phase: DeletionPhase,
     /// The log entry that made it final; 0 before that.
     pub final_entry: u64,
+    /// Set if it is a part of a correction.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub correction: Option<Correction>,
 }
 
 /// What a node has found on its disk or in a bucket.
@@ -117,6 +123,13 @@ pub enum DeletionChange {
     OnDisk(NodeId, Findings),
     /// Records what a node has found in its bucket.
     InBucket(NodeId, Findings),
+    /// Finishes a correction that a [staging](SeriesDeletion::staging) deletion has begun.
+    Correct {
+        /// The ID of its revision.
+        id: String,
+        /// Cluster time, milliseconds since 1970. A list of the bucket had the revision by then.
+        time_ms: i64,
+    },
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -171,9 +184,13 @@ impl SeriesDeletion {
         }
     }
 
-    fn tombstones(&self) -> impl Iterator<Item = Tombstone> {
-        self.matchers.iter().filter_map(|matchers| {
+    /// One for each list of matchers. They spare the revisions of later corrections.
+    pub fn tombstones(&self) -> impl Iterator<Item = Tombstone> {
+        let mut earlier = corrections::not_after(self.created_ms);
+        earlier.take_if(|_| self.is_of_revision());
+        self.matchers.iter().filter_map(move |matchers| {
             let compiled = matchers.iter().map(|(name, op, value)| Matcher::new(name, *op, value));
+            let compiled = compiled.chain(earlier.clone().map(Ok));
             let compiled = compiled.collect::<Result<_, _>>().inspect_err(|_| {
                 tracing::error!(deletion = self.id, "a selector of a deletion does not compile");
             });
@@ -186,6 +203,7 @@ impl SeriesDeletion {
         let matchers = self.matchers.iter().flatten();
         self.selectors.iter().map(String::len).sum::<usize>()
             + matchers.map(|(name, _, value)| name.len() + value.len() + 16).sum::<usize>()
+            + self.staged().map_or(0, SeriesDeletion::bytes)
     }
 
     fn finalize(&mut self, index: u64, time_ms: i64) {
@@ -203,10 +221,22 @@ impl Findings {
 }
 
 impl DeletionChange {
+    pub(super) fn version(&self) -> u32 {
+        match self {
+            DeletionChange::Request(deletion) if deletion.correction.is_some() => {
+                corrections::CORRECTIONS_VERSION
+            }
+            DeletionChange::Correct { .. } => corrections::CORRECTIONS_VERSION,
+            _ => SERIES_DELETIONS_VERSION,
+        }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         match self {
             DeletionChange::Request(deletion) => deletion.bytes(),
-            DeletionChange::Undo { .. } | DeletionChange::Finalize { .. } => 0,
+            DeletionChange::Undo { .. }
+            | DeletionChange::Finalize { .. }
+            | DeletionChange::Correct { .. } => 0,
             DeletionChange::OnDisk(_, found) | DeletionChange::InBucket(_, found) => {
                 found.left.values().flatten().map(String::len).sum::<usize>()
                     + 32 * (found.cached.len() + found.blocks.len())
@@ -275,9 +305,10 @@ impl SeriesDeletions {
         if self.get(&deletion.id).is_some() {
             return Ok(());
         }
-        self.make_room(&deletion.tenant)?;
         let mut deletion =
             SeriesDeletion { phase: DeletionPhase::Pending, final_entry: 0, ..deletion.clone() };
+        self.put_in_order(&mut deletion)?;
+        self.make_room(&deletion.tenant)?;
         if deletion.final_ms <= deletion.created_ms {
             deletion.finalize(index, deletion.created_ms);
         }
@@ -285,13 +316,14 @@ impl SeriesDeletions {
         Ok(())
     }
 
-    /// Without a time it is not too late before the deletion was made final.
-    fn undo(&mut self, id: &str, time_ms: Option<i64>) -> Result<(), String> {
-        let deletion = self.get(id).ok_or_else(|| format!("there is no deletion {id}"))?;
+    /// Unless it `is_timed`, it is not too late before the deletion was made final.
+    fn undo(&mut self, index: u64, id: &str, time_ms: i64, is_timed: bool) -> Result<(), String> {
+        let deletion = self.get(id).cloned().ok_or_else(|| format!("there is no deletion {id}"))?;
         match deletion.phase {
             DeletionPhase::Undone => {}
-            DeletionPhase::Pending if time_ms < Some(deletion.final_ms) => {
-                self.put(SeriesDeletion { phase: DeletionPhase::Undone, ..deletion.clone() });
+            DeletionPhase::Pending if !is_timed || time_ms < deletion.final_ms => {
+                self.withdraw(index, &deletion, time_ms)?;
+                self.put(SeriesDeletion { phase: DeletionPhase::Undone, ..deletion });
             }
             _ => return Err(format!("the deletion {id} is final and can no longer be undone")),
         }
@@ -413,8 +445,11 @@ impl ClusterState {
         match change {
             DeletionChange::Request(deletion) => self.series_deletions.request(index, deletion)?,
             DeletionChange::Undo { id, time_ms } => {
-                let time_ms = (!self.records_custody()).then_some(*time_ms);
-                self.series_deletions.undo(id, time_ms)?;
+                let is_timed = !self.records_custody();
+                self.series_deletions.undo(index, id, *time_ms, is_timed)?;
+            }
+            DeletionChange::Correct { id, time_ms } => {
+                self.series_deletions.correct(index, id, *time_ms)?;
             }
             DeletionChange::Finalize { ids, time_ms } => {
                 for id in ids {

@@ -54,6 +54,7 @@ impl Periodic for DeletionActor {
 
     async fn pass(&self, progress: &mut Progress) -> Passed {
         let mut pause = CHECK_EVERY;
+        super::erasure::list_revisions(&self.0);
         if let Err(error) = progress.advance(&self.0).await {
             tracing::error!(%error, "a deleted tenant is not gone yet; it is tried again");
             pause = RETRY;

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use cluster::Answer;
-use cluster::state::{DeletionChange, DeletionPhase, Findings};
+use cluster::state::{Correction, DeletionChange, DeletionPhase, Findings};
 use storage::StorageError;
 
 use super::Services;
@@ -99,6 +99,17 @@ impl DiskErasure {
         self.journal_through = Some(erasures.through);
         tracing::info!("the head and the journal have nothing left of deleted series");
         Ok(())
+    }
+}
+
+/// Queries of corrected times warn until this node has listed the bucket again.
+pub(super) fn list_revisions(services: &Services) {
+    let state = services.cluster.state();
+    let all = state.series_deletions().filter(|it| it.correction == Some(Correction::Replacing));
+    let last_ms = all.map(|it| it.created_ms).max();
+    let last_ms = last_ms.filter(|last_ms| Some(*last_ms) < leased_ms(&services.cluster));
+    if let (Some(last_ms), Some(shipping)) = (last_ms, services.blocks.shipping()) {
+        shipping.listings().request_list_since(last_ms);
     }
 }
 

@@ -1,6 +1,6 @@
 //! The JSON between `granary rules backfill` and a node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
@@ -24,6 +24,24 @@ pub(crate) struct Plan {
     /// Why rules cannot be filled.
     pub refusals: Vec<String>,
     pub warnings: Vec<String>,
+    /// Set if existing results are replaced.
+    #[serde(default)]
+    pub replaced: Option<Replaced>,
+}
+
+/// The results that a correction deletes. The times are whole hours, and the end is exclusive.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Replaced {
+    pub metrics: BTreeSet<String>,
+    pub start_ms: i64,
+    pub end_ms: i64,
+}
+
+/// A first and a last time.
+pub(crate) type Span = Option<(i64, i64)>;
+
+pub(crate) fn hull(one: Span, other: Span) -> Span {
+    one.into_iter().chain(other).reduce(|a, b| (a.0.min(b.0), a.1.max(b.1)))
 }
 
 /// A later deletion of any kind ends the backfill.
@@ -50,6 +68,9 @@ pub(crate) struct Job {
     pub others: Vec<Place>,
     /// One of the rules that read its results.
     pub reader: Option<String>,
+    /// The recorded metrics that it reads, and how far back.
+    #[serde(default)]
+    pub inputs: BTreeMap<String, i64>,
     /// The times of its first and last result.
     pub first_ms: i64,
     pub last_ms: i64,
@@ -100,6 +121,16 @@ pub(crate) struct Counts {
     pub failure: Option<String>,
     /// Samples that are left out, because a deletion would hide them.
     pub deleted_samples: u64,
+    #[serde(default)]
+    pub spans: Spans,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Spans {
+    pub filled: Span,
+    pub present: Span,
+    /// Of the present results that rules recorded while they lacked data.
+    pub incomplete: Span,
 }
 
 impl Counts {
@@ -111,6 +142,11 @@ impl Counts {
         self.failed += more.failed;
         self.failure = self.failure.take().or_else(|| more.failure.clone());
         self.deleted_samples += more.deleted_samples;
+        self.spans = Spans {
+            filled: hull(self.spans.filled, more.spans.filled),
+            present: hull(self.spans.present, more.spans.present),
+            incomplete: hull(self.spans.incomplete, more.spans.incomplete),
+        };
     }
 }
 

@@ -4,20 +4,20 @@ use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use clap::ArgMatches;
 use proto::NodeId;
-use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Response, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::error::CliError;
 use super::grid::printable;
-use super::remote::{client_for, url_of};
+use super::remote::{client_for, naming, url_of};
 use super::sessions;
 use crate::client::{cause_of, causes, post_form};
 use crate::config::LOGIN_VARIABLE;
-use crate::server::mimir::TENANT_HEADERS;
 
 /// Longest wait for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,6 +67,8 @@ pub(super) struct Question {
     post: bool,
     /// Whether the parameters go into the body, where proxies do not log them.
     is_form: bool,
+    /// The body of a remote read.
+    message: Option<Bytes>,
     /// The file of `--http.config.file`.
     login: Option<PathBuf>,
     timeout: Duration,
@@ -91,7 +93,8 @@ impl Question {
             .extend(path);
         let login = arguments.get_one::<String>("http.config.file");
         let login = login.filter(|path| !path.is_empty()).map(PathBuf::from);
-        Ok(Question { node, json, post: false, is_form: false, login, timeout: ANSWER_TIMEOUT })
+        let timeout = ANSWER_TIMEOUT;
+        Ok(Question { node, json, post: false, is_form: false, message: None, login, timeout })
     }
 
     /// A question that changes something.
@@ -113,6 +116,11 @@ impl Question {
     /// The question as a POST with its parameters in a form.
     pub fn in_form(self) -> Question {
         Question { post: true, is_form: true, ..self }
+    }
+
+    /// The question as a POST of a compressed protobuf message.
+    pub fn with_message(self, message: Bytes) -> Question {
+        Question { message: Some(message), ..self }
     }
 
     /// Asks, and returns a header of the response; "" if it is missing.
@@ -139,13 +147,15 @@ impl Question {
         self,
         table: impl Fn(&T) -> String,
     ) -> Result<String, CliError> {
-        let (_, body) = self.fetch()?;
-        let text = String::from_utf8(body).map_err(|error| self.strange(&error))?;
-        let answer: T = serde_json::from_str(&text).map_err(|error| self.strange(&error))?;
-        match self.json {
-            true => Ok(format!("{}\n", text.trim_end())),
-            false => Ok(table(&answer)),
-        }
+        let (text, answer) = self.text_and_answer()?;
+        Ok(if self.json { text } else { table(&answer) })
+    }
+
+    /// Asks, and returns the answer as it came, and parsed.
+    pub fn text_and_answer<T: DeserializeOwned>(&self) -> Result<(String, T), CliError> {
+        let text = String::from_utf8(self.fetch()?.1).map_err(|error| self.strange(&error))?;
+        let answer = serde_json::from_str(&text).map_err(|error| self.strange(&error))?;
+        Ok((format!("{}\n", text.trim_end()), answer))
     }
 
     /// The status and the body of any response, which may take so long.
@@ -173,16 +183,13 @@ impl Question {
 
     /// With enforced tenancy a node wants the tenant in a header. The first attempt goes without,
     /// because a proxy may add its own.
-    async fn response(&self) -> Result<Response, CliError> {
+    pub async fn response(&self) -> Result<Response, CliError> {
         let mut headers = saved_session(&self.node);
         let response = self.attempt(headers.clone()).await?;
         let mut named = self.node.query_pairs().filter(|(name, _)| name == "tenant");
-        let tenant = named.find_map(|(_, tenant)| HeaderValue::from_str(&tenant).ok());
-        let Some(tenant) = tenant.filter(|it| response.status() == 401 && !it.is_empty()) else {
-            return Ok(response);
-        };
-        let names = TENANT_HEADERS.iter().filter_map(|name| HeaderName::try_from(*name).ok());
-        headers.extend(names.map(|name| (name, tenant.clone())));
+        let named = named.find_map(|(_, tenant)| naming(Some(&tenant)).ok());
+        let Some(named) = named.filter(|_| response.status() == 401) else { return Ok(response) };
+        headers.extend(named);
         self.attempt(headers).await
     }
 
@@ -191,6 +198,10 @@ impl Question {
         let client = client_for(headers, login)?.client().await;
         let client = client.map_err(|error| CliError::Failed(error.to_string()))?;
         let request = match self.post {
+            _ if self.message.is_some() => (client.post(self.node.clone()))
+                .header(CONTENT_TYPE, "application/x-protobuf")
+                .header(CONTENT_ENCODING, "snappy")
+                .body(self.message.clone().unwrap_or_default()),
             true if self.is_form => {
                 let mut url = self.node.clone();
                 url.set_query(None);
@@ -220,7 +231,7 @@ impl Question {
         self.node.origin().ascii_serialization()
     }
 
-    fn unanswered(&self, error: &reqwest::Error) -> CliError {
+    pub fn unanswered(&self, error: &reqwest::Error) -> CliError {
         let node = self.origin();
         let mut of_system = causes(error).filter_map(|cause| cause.downcast_ref::<io::Error>());
         if of_system.any(|cause| cause.kind() == ErrorKind::ConnectionRefused) {
@@ -239,7 +250,7 @@ impl Question {
         CliError::Failed(format!("{node} broke off its answer: {cause}; see --node"))
     }
 
-    fn refused(&self, status: u16, body: &[u8]) -> CliError {
+    pub fn refused(&self, status: u16, body: &[u8]) -> CliError {
         #[derive(Deserialize)]
         struct Refusal {
             error: String,

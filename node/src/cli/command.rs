@@ -40,6 +40,7 @@ pub fn granary() -> Command {
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
         .subcommands([super::series::command(), super::queries::command(), super::pairs::command()])
         .subcommands([super::rules::command(), super::import::command(), super::compare::command()])
+        .subcommands([super::export::command(), super::query::command()])
         .subcommands([super::retention::command(), super::snapshot::command()])
         .subcommands(super::login::commands())
         .subcommands([pre_stop(), config(), completions(), version()])
@@ -450,7 +451,7 @@ pub(super) fn asks_a_node(command: Command) -> Command {
     command.args(node_arguments()).arg(output(&["table", "json"]))
 }
 
-fn node_arguments() -> [Arg; 2] {
+pub(super) fn node_arguments() -> [Arg; 2] {
     let node = Arg::new("node")
         .long("node")
         .value_name("URL")
@@ -465,7 +466,7 @@ fn node_arguments() -> [Arg; 2] {
 }
 
 /// `-o`, with the first format as the default.
-fn output(formats: &'static [&'static str]) -> Arg {
+pub(super) fn output(formats: &'static [&'static str]) -> Arg {
     Arg::new("output")
         .short('o')
         .long("output")

@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use query::syntax::parse_duration_ms;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 
 use self::queries::{Query, Variables};
 use self::results::{Leniency, Outcome};
@@ -13,12 +12,12 @@ use self::systems::Systems;
 use super::admin::saved_session;
 use super::command::asks_a_node;
 use super::grid::printable;
-use super::remote::{Remote, url_of};
+use super::remote::{Remote, naming, url_of};
 use super::times::time_ms;
 use super::{CliError, print, runtime};
 use crate::backfill::date;
-use crate::server::mimir::TENANT_HEADERS;
 
+mod causes;
 mod queries;
 mod results;
 mod systems;
@@ -130,7 +129,11 @@ impl Times {
 
 pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     let times = Times::of(arguments, now_ms)?;
-    let queries = queries_of(arguments, times)?;
+    let mut queries = queries_of(arguments, times)?;
+    let recorded = queries.iter().filter_map(|it| Some((it.records.clone()?, it.place.clone())));
+    let recorded = BTreeMap::from_iter(recorded);
+    let mut seen = BTreeSet::new();
+    queries.retain(|query| seen.insert((query.text.clone(), query.omits_tenant_label)));
     let leniency = leniency_of(arguments)?;
     let tenant = single_tenant(arguments).cloned();
     let [old, new] = remotes(arguments)?;
@@ -139,10 +142,21 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     runtime.block_on(systems.check_series())?;
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for query in &queries {
-        let outcome = runtime.block_on(systems.compare(query))?;
+        let mut outcome = runtime.block_on(systems.compare(query))?;
+        if let Outcome::Different(lines) = &mut outcome
+            && !lines.iter().any(|line| line == systems::LABEL_MATTERS)
+        {
+            lines.extend(runtime.block_on(systems.language_as_cause(query)));
+        }
         *counts.entry(outcome.word()).or_default() += 1;
         if query.unset.is_empty() {
             print(&report(&query.place, &query.text, &outcome))?;
+        }
+    }
+    for (metric, place) in recorded {
+        if let Some((text, outcome)) = runtime.block_on(systems.compare_recorded(&metric))? {
+            *counts.entry(outcome.word()).or_default() += 1;
+            print(&report(&format!("{place}, its recorded series"), &text, &outcome))?;
         }
     }
     print(&report_unset(&queries))?;
@@ -216,8 +230,6 @@ fn queries_of(arguments: &ArgMatches, times: Times) -> Result<Vec<Query>, CliErr
         let found = queries::of_file(path, &variables);
         all.extend(found.map_err(|why| CliError::Usage(format!("{}: {why}", path.display())))?);
     }
-    let mut seen = BTreeSet::new();
-    all.retain(|query| seen.insert((query.text.clone(), query.omits_tenant_label)));
     Ok(all)
 }
 
@@ -228,7 +240,7 @@ fn leniency_of(arguments: &ArgMatches) -> Result<Leniency, CliError> {
     }
     let mut labels = BTreeSet::from_iter(texts(arguments, "ignore-label").cloned());
     labels.extend(single_tenant(arguments).map(|_| TENANT_LABEL.to_owned()));
-    Ok(Leniency { tolerance, labels })
+    Ok(Leniency { tolerance, labels, ..Leniency::default() })
 }
 
 /// The old system and granary.
@@ -245,12 +257,4 @@ fn remotes(arguments: &ArgMatches) -> Result<[Remote; 2], CliError> {
     headers.extend(saved_session(&new));
     let new = Remote::new(new, headers, arguments, "http.config.file")?;
     Ok([old, new])
-}
-
-fn naming(tenant: Option<&str>) -> Result<HeaderMap, CliError> {
-    let Some(tenant) = tenant else { return Ok(HeaderMap::new()) };
-    let value = HeaderValue::from_str(tenant).ok().filter(|value| !value.is_empty());
-    let value = value.ok_or_else(|| CliError::Usage(format!("{tenant:?} is no tenant")))?;
-    let names = TENANT_HEADERS.iter().filter_map(|name| name.parse::<HeaderName>().ok());
-    Ok(names.map(|name| (name, value.clone())).collect())
 }

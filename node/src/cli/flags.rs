@@ -20,6 +20,9 @@ pub(super) fn prepare(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Cli
         [_, "node", ..] => {}
         [_, "config", "check", ..] => own = &["preview", "node", "http.config.file"],
         [_, "config", "print", ..] => own = &["output"],
+        [_, "query", ref rest @ ..] if !rest.iter().any(|word| is_of_server(word)) => {
+            return Ok(arguments);
+        }
         [_, command, ..] => match thanos::COMMANDS.iter().find(|(name, _)| *name == command) {
             Some((_, advice)) => {
                 problems.push(format!("{command} is a command of Thanos: {advice}"))
@@ -53,6 +56,14 @@ pub(super) fn prepare(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Cli
     } else {
         Err(CliError::Usage(problems.join("\nerror: ")))
     }
+}
+
+/// `granary query` runs one query, whereas `thanos query` starts a server.
+fn is_of_server(word: &str) -> bool {
+    let Some(flag) = word.strip_prefix("--") else { return false };
+    let name = flag.split_once('=').map_or(flag, |(name, _)| name);
+    let is_own = super::query::command().get_arguments().any(|own| own.get_long() == Some(name));
+    !is_own && name != "help" && (find(name).is_some() || thanos::advice(name).is_some())
 }
 
 fn is_switch(name: &str) -> bool {

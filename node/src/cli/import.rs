@@ -3,6 +3,7 @@
 mod input;
 mod report;
 mod scratch;
+mod sieving;
 mod sources;
 mod victoria;
 
@@ -11,21 +12,23 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use journal::files::OsFiles;
 use proto::TenantName;
 use proto::openmetrics::{TimeOptions, TimeUnit};
 use serde::Deserialize;
 use storage::StorageError;
 use storage::bucket::Marker;
-use storage::import::{ExportOptions, Importer, SORT_BYTES, Target, TextOptions};
+use storage::import::{ExportOptions, Importer, Progress, SORT_BYTES, Target, TextOptions};
 use storage::objstore::Bucket;
 
 use super::admin::Question;
 use super::bucket::{open_bucket, warn};
 use super::command::{asks_a_node, example};
+use super::correction::{self, Scope, unchanged};
 use super::grid::printable;
 use super::{CliError, print};
+use crate::backfill::wire::hull;
 use crate::config::value::{label_name, labels};
 use report::Report;
 pub(super) use scratch::Scratch;
@@ -56,6 +59,8 @@ pub(super) struct ClusterRules {
     deleting: bool,
     /// Raw, 5 minutes and 1 hour; 0 is for ever.
     pub retention_ms: [i64; 3],
+    #[serde(default)]
+    recorded: Option<Vec<sieving::Recorded>>,
 }
 
 pub(super) fn command() -> Command {
@@ -90,19 +95,19 @@ pub(super) fn command() -> Command {
         Arg::new("start")
             .long("start")
             .value_name("TIME")
-            .requires("from")
+            .requires("narrowed")
             .help("First time, in RFC 3339 or Unix seconds; blocks are imported whole"),
         Arg::new("end")
             .long("end")
             .value_name("TIME")
-            .requires("from")
+            .requires("narrowed")
             .help("End of the times [default: now]"),
         Arg::new("match")
             .long("match")
             .value_name("SELECTOR")
             .action(ArgAction::Append)
-            .requires("from")
-            .help("Only these series of a running VictoriaMetrics; repeatable"),
+            .requires("narrowed")
+            .help("Only these series of a running VictoriaMetrics, or to replace; repeatable"),
         Arg::new("reread")
             .long("reread")
             .action(ArgAction::SetTrue)
@@ -113,6 +118,10 @@ pub(super) fn command() -> Command {
             .value_name("PATH")
             .requires("from")
             .help("Credentials for VictoriaMetrics, in promtool's format"),
+        Arg::new("keep-rule-results")
+            .long("keep-rule-results")
+            .action(ArgAction::SetTrue)
+            .help("Also import results of times for which the same rules are loaded in --node"),
         Arg::new("dry-run")
             .long("dry-run")
             .action(ArgAction::SetTrue)
@@ -151,6 +160,9 @@ pub(super) fn command() -> Command {
             ),
     ];
     asks_a_node(Command::new("import").args(arguments))
+        .args(correction::arguments("Replace the stored samples of --match from --start to --end"))
+        .mut_arg("replace", |replace| replace.requires_all(["match", "start", "end", "node"]))
+        .group(ArgGroup::new("narrowed").args(["from", "replace"]).multiple(true))
         .about("Import the history of Prometheus, Mimir, Cortex or VictoriaMetrics")
         .long_about(
             "Import the history of Prometheus, Mimir, Cortex or VictoriaMetrics.\n\n\
@@ -175,15 +187,30 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         sources.push((ask_node(arguments, &tenant)?, tenant, source));
     }
     let (rules, tenant, _) = &sources[0];
-    let target = target(arguments, tenant.clone(), rules.as_ref())?;
+    let mut target = target(arguments, tenant.clone(), rules.as_ref())?;
     let is_dry = arguments.get_flag("dry-run");
+    let cluster = rules.as_ref().and_then(|rules| rules.cluster.as_deref());
+    if let Some(cluster) = cluster {
+        runtime.block_on(check_bucket(&bucket, cluster)).map_err(|error| failed_plainly(&error))?;
+    }
+    let mut replaced = None;
+    if let Some(rules) = rules.as_ref().filter(|_| arguments.get_flag("replace")) {
+        if sources.iter().any(|(_, other, _)| other != tenant) {
+            return Err(CliError::Usage("--replace takes one tenant: see --source-tenant".into()));
+        }
+        replaced = Some(sieving::replacing(arguments, tenant, rules, now_ms())?);
+    }
+    let scope = replaced.as_ref().map(|(scope, _)| scope);
+    let begun = scope.filter(|_| !is_dry).map(Scope::begin).transpose()?;
+    target.labels.extend(begun.iter().map(|begun| begun.label()));
+    let mut times_ms = None;
+    let mut hidden = Ok(());
     let report = RefCell::new(Report::new(now_ms(), is_dry, arguments.contains_id("from")));
     let imported = runtime.block_on(async {
-        if let Some(cluster) = rules.as_ref().and_then(|rules| rules.cluster.as_deref()) {
-            check_bucket(&bucket, cluster).await?;
+        if let (Some(begun), Some(cluster)) = (&begun, cluster) {
+            begun.await_backup(&bucket, cluster).await?;
         }
-        let tell =
-            &mut |progress: storage::import::Progress<'_>| report.borrow_mut().tell(progress);
+        let tell = &mut |progress: Progress<'_>| report.borrow_mut().tell(progress);
         let mut importer = Importer::open(&bucket, Arc::new(OsFiles), target, now_ms, tell).await?;
         if is_dry {
             importer.make_dry();
@@ -199,7 +226,14 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
                 matches!(source, Source::Server { .. }),
             );
             importer.switch_to(tenant).await?;
+            importer.set_sieve(match &replaced {
+                Some((_, sieve)) => sieve.clone(),
+                None => sieving::plain(arguments, &bucket, tenant, rules.as_ref()).await,
+            });
             import(&mut importer, source, arguments, now_ms()).await?;
+            times_ms = hull(times_ms, importer.sifted().times_ms);
+            let warn = &mut |text| report.borrow_mut().tell(Progress::Warning(text));
+            hidden = hidden.clone().and(sieving::review(importer.sifted(), warn));
         }
         Ok::<(), StorageError>(())
     });
@@ -211,15 +245,23 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         eprintln!("warning: {ROUNDED}");
     }
     if imported.is_ok() || report.has_blocks() {
-        print(&report.summary())?;
+        print(&report.summary(scope.is_some()))?;
     }
     imported.map_err(|error| match error {
+        _ if begun.is_some() => unchanged(failed_plainly(&error)),
         StorageError::Bucket { .. } => {
             CliError::Failed(format!("{error}; a second run goes on here"))
         }
         _ => failed_plainly(&error),
     })?;
-    report.outcome()
+    report.outcome().and(hidden.map_err(CliError::Failed))?;
+    match (scope, begun) {
+        (Some(scope), Some(begun)) => {
+            let why = "the source has no samples of --match between --start and --end";
+            scope.finish(&begun, sieving::gap(scope, times_ms.ok_or_else(|| unchanged(why))?))
+        }
+        (scope, _) => scope.map_or(Ok(()), Scope::describe),
+    }
 }
 
 /// The error may quote a line of a binary file.
@@ -235,12 +277,12 @@ async fn import(
 ) -> Result<(), StorageError> {
     let parent = arguments.get_one::<PathBuf>("tmp-dir").cloned();
     let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms);
+    // Most blocks of a directory need no copy, so a read-only machine can import them.
+    if let Ok(scratch) = &scratch {
+        importer.set_scratch(scratch.path());
+    }
     match source {
         Source::Path(path) if !input::is_stdin(path) && path.is_dir() => {
-            // Most blocks need no copy, so a read-only machine can import them.
-            if let Ok(scratch) = &scratch {
-                importer.set_scratch(scratch.path());
-            }
             importer.directory(path).await
         }
         Source::Path(path) | Source::SavedExport { path, .. } => {

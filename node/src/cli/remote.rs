@@ -7,12 +7,13 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 use clap::ArgMatches;
 use flate2::write::MultiGzDecoder;
-use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap};
+use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Client, ClientBuilder, RequestBuilder, Response, Url};
 
 use super::CliError;
 use crate::client::login::Http;
 use crate::client::{cause_of, post_form};
+use crate::server::mimir::TENANT_HEADERS;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server may search for long before the first byte.
@@ -40,6 +41,15 @@ pub(super) fn client_for(
     // Credentials in the file replace those in the headers.
     Http::of_file(move || builder().default_headers(headers.clone()), login)
         .map_err(CliError::Usage)
+}
+
+/// The headers with which Mimir, Thanos and granary name a tenant.
+pub(super) fn naming(tenant: Option<&str>) -> Result<HeaderMap, CliError> {
+    let Some(tenant) = tenant else { return Ok(HeaderMap::new()) };
+    let value = HeaderValue::from_str(tenant).ok().filter(|value| !value.is_empty());
+    let value = value.ok_or_else(|| CliError::Usage(format!("{tenant:?} is no tenant")))?;
+    let names = TENANT_HEADERS.iter().filter_map(|name| name.parse::<HeaderName>().ok());
+    Ok(names.map(|name| (name, value.clone())).collect())
 }
 
 fn builder() -> ClientBuilder {

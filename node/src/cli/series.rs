@@ -47,6 +47,7 @@ struct Deletion {
     final_ms: i64,
     state: String,
     waits_for: Vec<String>,
+    correction: Option<String>,
 }
 
 fn tenant(help: &'static str) -> Arg {
@@ -81,7 +82,7 @@ pub(super) fn command() -> Command {
         .arg(tenant("Show only the deletions of this tenant"))
         .after_long_help(example("  granary series ls --tenant=team-a"));
     let undo = asks_a_node(Command::new("undo"))
-        .about("Take back a deletion that is still pending")
+        .about("Take back a deletion or a correction that is still pending")
         .arg(Arg::new("ID").required(true).help("ID of the deletion, from `granary series ls`"))
         .after_long_help(example("  granary series undo 5d1f02aa00c4e1b7"));
     group("series", "Delete series, and undo or follow deletions", "  granary series ls")
@@ -219,7 +220,15 @@ fn table(deletions: &[Deletion]) -> String {
     let mut waits = String::new();
     for deletion in deletions {
         let Deletion { request_id: id, tenant, state, .. } = deletion;
-        let undo = if state == "pending" { time(deletion.final_ms) } else { String::new() };
+        let state = match deletion.correction.as_deref() {
+            Some("staging") if state == "undone" => continue,
+            Some("staging") => &format!("{state} (unfinished correction)"),
+            Some("replacing") => &format!("{state} (correction)"),
+            Some(_) => &format!("{state} (undone correction)"),
+            None => state,
+        };
+        let can_undo = ["pending", "pending (correction)"].contains(&state.as_str());
+        let undo = if can_undo { time(deletion.final_ms) } else { String::new() };
         let times = [deletion.start_ms.map(time).unwrap_or_default(), time(deletion.end_ms)];
         let cells = [id.clone(), tenant.clone(), state.clone(), undo].into_iter().chain(times);
         grid.row(cells.chain([deletion.selectors.join(" or ")]).collect());

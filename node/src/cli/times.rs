@@ -1,6 +1,7 @@
 //! The flags `--start` and `--end` of commands.
 
-use clap::ArgMatches;
+use clap::{Arg, ArgMatches};
+use query::syntax::parse_duration_ms;
 
 use super::CliError;
 use super::grid::printable;
@@ -19,4 +20,27 @@ pub(super) fn time_ms(arguments: &ArgMatches, name: &str) -> Result<Option<i64>,
             printable(text)
         ))
     })
+}
+
+/// The same, or a time before now, such as `-1h`.
+pub(super) fn time_or_age_ms(
+    arguments: &ArgMatches,
+    name: &str,
+    now_ms: i64,
+) -> Result<Option<i64>, CliError> {
+    let age = arguments.get_one::<String>(name).and_then(|text| text.strip_prefix('-'));
+    match age.and_then(|age| parse_duration_ms(age).ok()) {
+        Some(age_ms) => Ok(Some(now_ms.saturating_sub(age_ms).max(0))),
+        None => time_ms(arguments, name),
+    }
+}
+
+/// A flag for [`time_or_age_ms`].
+pub(super) fn argument(name: &'static str, help: &'static str) -> Arg {
+    Arg::new(name).long(name).value_name("TIME").allow_hyphen_values(true).help(help)
+}
+
+/// A time as the HTTP API takes it.
+pub(super) fn seconds(time_ms: i64) -> String {
+    format!("{}.{:03}", time_ms.div_euclid(1_000), time_ms.rem_euclid(1_000))
 }

@@ -205,7 +205,7 @@ async fn current_table(fleet: &Fleet, http: &Client) -> Vec<String> {
 }
 
 fn titled(node: &NodePlan, answer: &Answer) -> Vec<String> {
-    let title = format!("\n{EXPRESSION}, queried on {} (a query-only node):", node.name);
+    let title = format!("\n{EXPRESSION}, queried on {}:", node.name);
     let warnings = answer.warnings.iter().map(|warning| format!("not complete: {warning}"));
     std::iter::once(title).chain(table::lines(answer)).chain(warnings).collect()
 }

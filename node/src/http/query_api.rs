@@ -22,7 +22,7 @@ mod language;
 mod metric_reads;
 mod multipart;
 mod params;
-mod remote_read;
+pub(crate) mod remote_read;
 mod reply;
 mod request;
 pub(crate) mod rules;

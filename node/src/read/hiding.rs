@@ -4,17 +4,21 @@
 //! what a source knows of a deletion, or which disk it was restored from.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use cluster::state::Effect;
+use cluster::ClusterState;
+use cluster::state::{Effect, REVISION_LABEL};
 use proto::labels::split_label;
+use proto::tombstones::Tombstones;
 use proto::{Matcher, TenantName};
 use query::ask_all;
 use storage::erase::TenantTombstones;
 use storage::{PackedSeries, Selection};
 
-use super::ReadError;
 use super::fanout::{Answer, Fanout};
 use super::queryable::is_small;
+use super::sources::TimeRange;
+use super::{Notice, ReadError};
 
 mod dividing;
 
@@ -23,6 +27,25 @@ use dividing::divide;
 type Parts = Vec<Vec<PackedSeries>>;
 /// For each tenant, the deleted ranges of the series that a read has lost or trimmed.
 type Changed = Vec<(TenantName, BTreeSet<(i64, i64)>)>;
+
+/// Lets a read see a tenant as it will be once a correction is finished.
+#[derive(Clone, Debug)]
+pub(crate) struct Staged {
+    tenant: TenantName,
+    tombstones: Arc<Tombstones>,
+}
+
+impl Staged {
+    pub(crate) fn of(
+        state: &ClusterState,
+        tenant: &TenantName,
+        revision: &str,
+    ) -> Result<Staged, String> {
+        let staging = state.staging(tenant.as_str(), revision);
+        let staging = staging.ok_or_else(|| format!("no correction {revision:?} is under way"))?;
+        Ok(Staged { tenant: tenant.clone(), tombstones: state.tombstones_after(staging) })
+    }
+}
 
 /// A time in which series with deleted ranges may have other samples.
 #[derive(Debug, PartialEq, Eq)]
@@ -89,11 +112,13 @@ impl Fanout {
         effect: Effect,
     ) -> Result<(Answer<Vec<PackedSeries>>, Changed), ReadError> {
         // Before the read: a deletion may be done by its end, and have left what was read.
-        let mut tombstones = self.sources.views.tombstones(&selection.tenants, effect);
-        let Answer { parts, warnings } = self.stored_series(selection).await?;
+        let mut tombstones = self.tombstones(selection, effect);
+        let unlisted = self.unlisted_correction(selection, &tombstones)?;
+        let Answer { parts, mut warnings } = self.stored_series(selection).await?;
+        warnings.extend(unlisted);
         tombstones
             .retain(|tenant, own| parts.iter().flatten().any(|part| part.may_match(tenant, own)));
-        let (parts, changed) = if tombstones.is_empty() {
+        let (mut parts, changed) = if tombstones.is_empty() {
             (parts, Changed::new())
         } else if parts.iter().all(|part| is_small(part, &self.slot)) {
             hide(parts, &tombstones, selection)?
@@ -101,7 +126,32 @@ impl Fanout {
             let selection = selection.clone();
             self.compute(move || hide(parts, &tombstones, &selection)).await??
         };
+        // A revision continues the series whose samples it replaces.
+        parts.iter_mut().flatten().for_each(|part| part.drop_label(REVISION_LABEL));
         Ok((Answer { parts, warnings }, changed))
+    }
+
+    fn tombstones(&self, selection: &Selection, effect: Effect) -> TenantTombstones {
+        let mut all = self.sources.views.tombstones(&selection.tenants, effect);
+        let staged = self.slot.staged().filter(|it| selection.takes_tenant(&it.tenant));
+        all.extend(staged.map(|it| (it.tenant.clone(), it.tombstones.clone())));
+        all
+    }
+
+    /// The warning of a read that hides what a correction has replaced, and may lack its revision.
+    fn unlisted_correction(
+        &self,
+        selection: &Selection,
+        tombstones: &TenantTombstones,
+    ) -> Result<Vec<String>, ReadError> {
+        let times = TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms };
+        let each = tombstones.keys().filter_map(|it| self.sources.views.corrected_ms(it, times));
+        let Some(corrected_ms) = each.max() else { return Ok(Vec::new()) };
+        if self.sources.bucket.as_ref().is_some_and(|it| it.list_version().0 >= corrected_ms) {
+            return Ok(Vec::new());
+        }
+        let why = "this node has not listed the bucket since some samples were corrected";
+        self.accept_missing([Notice::Incomplete(why.to_owned())], false)
     }
 
     /// Such a read does not show when a series has samples. So each series with a deleted range is
@@ -110,7 +160,7 @@ impl Fanout {
         &self,
         selection: &Selection,
     ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
-        let tombstones = self.sources.views.tombstones(&selection.tenants, Effect::Stored);
+        let tombstones = self.tombstones(selection, Effect::Stored);
         let (mut answer, changed) = self.without_deleted(selection, Effect::Stored).await?;
         let mut reads = Vec::new();
         for (tenant, ranges) in &changed {
@@ -140,7 +190,19 @@ impl Fanout {
         name: &str,
         selection: &Selection,
     ) -> Result<Answer<BTreeSet<String>>, ReadError> {
-        let mut tombstones = self.sources.views.tombstones(&selection.tenants, Effect::Stored);
+        let mut answer = self.visible_strings(name, selection).await?;
+        for part in answer.parts.iter_mut().filter(|_| name.is_empty()) {
+            part.remove(REVISION_LABEL);
+        }
+        Ok(answer)
+    }
+
+    async fn visible_strings(
+        &self,
+        name: &str,
+        selection: &Selection,
+    ) -> Result<Answer<BTreeSet<String>>, ReadError> {
+        let mut tombstones = self.tombstones(selection, Effect::Stored);
         tombstones.retain(|_, own| own.overlaps(selection.start_ms, selection.end_ms));
         if tombstones.is_empty() {
             return self.stored_strings(name, selection).await;

@@ -15,7 +15,9 @@ use super::distributed::Distributor;
 use super::endpoints::{Endpoints, Reach};
 use super::running::unless_canceled;
 use super::workspace::Settings;
-use super::{Admission, Fanout, QuerierError, QuerySlot, RunningQuery, Sources, TenantScope};
+use super::{
+    Admission, Fanout, QuerierError, QuerySlot, RunningQuery, Sources, Staged, TenantScope,
+};
 use crate::config::QueryConfig;
 use crate::metrics::{Metrics, Reason};
 use crate::tenants::label_policy::{LabelPolicy, Restriction};
@@ -74,6 +76,8 @@ pub struct QueryOptions {
     pub(crate) omits_tenant_label: bool,
     /// Set for a rule group with `source_tenants`. The limits are those of `scope` all the same.
     pub(crate) across: Option<Across>,
+    /// Set for the reads of a correction. They must not be distributed.
+    pub(crate) staged: Option<Staged>,
 }
 
 /// What a rule group with `source_tenants` reads.
@@ -152,6 +156,7 @@ impl Querier {
             reach: Reach::All,
             omits_tenant_label: false,
             across: None,
+            staged: None,
         }
     }
 
@@ -174,6 +179,9 @@ impl Querier {
         let slot = Arc::new(slot?);
         if let Some(policy) = options.policy.take() {
             slot.restrict(policy);
+        }
+        if let Some(staged) = options.staged.take() {
+            slot.stage(staged);
         }
         if let Some(stores) = self.endpoints.as_ref().and_then(|it| it.reachable(options.reach)) {
             slot.reach(stores);

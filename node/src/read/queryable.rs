@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::sync::{Arc, Once};
 
 use async_trait::async_trait;
+use cluster::state::REVISION_LABEL;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use proto::{Matcher, NodeId};
@@ -171,7 +172,9 @@ impl Fanout {
             let (mut series, completeness) = selected.await?;
             slot.count_read(None, began, &series);
             if let Some(sharded) = &slot.sharded {
-                series.iter_mut().for_each(|packed| packed.retain_shards(&sharded.filter));
+                series.iter_mut().for_each(|packed| {
+                    packed.retain_shards_without(&sharded.filter, REVISION_LABEL)
+                });
             }
             Ok((series, completeness))
         };

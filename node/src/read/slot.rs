@@ -17,6 +17,7 @@ use tokio::sync::Notify;
 use super::costs::Costs;
 use super::distributed::Sharded;
 use super::endpoints::Reachable;
+use super::hiding::Staged;
 use super::notices::{Notice, Notices};
 use super::peers::calls::Calls;
 use super::{Across, ReadError, TenantScope};
@@ -76,6 +77,7 @@ struct Query {
     policy: OnceLock<LabelPolicy>,
     /// The only tenant of a query whose series get no tenant label.
     implied_tenant: OnceLock<TenantName>,
+    staged: OnceLock<Staged>,
     /// Set if the query reads other stores too.
     reachable: OnceLock<Reachable>,
     /// Set if the reader has asked for statistics.
@@ -171,6 +173,14 @@ impl QuerySlot {
 
     pub(super) fn implied_tenant(&self) -> Option<&TenantName> {
         self.query.implied_tenant.get()
+    }
+
+    pub(super) fn stage(&self, staged: Staged) {
+        self.query.staged.get_or_init(|| staged);
+    }
+
+    pub(super) fn staged(&self) -> Option<&Staged> {
+        self.query.staged.get()
     }
 
     pub(super) fn reach(&self, reachable: Reachable) {

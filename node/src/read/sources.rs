@@ -419,6 +419,10 @@ pub trait Views: Send + Sync {
     fn tombstones(&self, _tenants: &[Matcher], _effect: Effect) -> TenantTombstones {
         TenantTombstones::new()
     }
+    /// When the last correction of some of these times of a tenant took effect.
+    fn corrected_ms(&self, _tenant: &TenantName, _times: TimeRange) -> Option<i64> {
+        None
+    }
     /// Whether all nodes can be asked for exemplars. Until then none are stored.
     fn stores_exemplars(&self) -> bool {
         true

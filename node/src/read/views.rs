@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::state::{Effect, LostDisk};
 use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState, WallClock};
-use proto::{Matcher, NodeId};
+use proto::{Matcher, NodeId, TenantName};
 use storage::erase::TenantTombstones;
 
 use super::sources::{ReadView, RingReplicas, TenantView, TimeRange, Views};
@@ -103,6 +103,10 @@ impl Views for ClusterViews {
 
     fn tombstones(&self, tenants: &[Matcher], effect: Effect) -> TenantTombstones {
         self.0.state().all_tombstones(effect, |name| tenants.iter().all(|it| it.matches(name)))
+    }
+
+    fn corrected_ms(&self, tenant: &TenantName, times: TimeRange) -> Option<i64> {
+        self.0.state().corrected_ms(tenant.as_str(), times.start_ms, times.end_ms)
     }
 
     fn stores_exemplars(&self) -> bool {

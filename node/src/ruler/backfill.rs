@@ -23,7 +23,10 @@ use crate::backfill::date;
 use crate::backfill::wire::{Deletions, Job, Place, Plan};
 use crate::config::millis;
 use crate::read::sources::TimeRange;
-use crate::read::{Notice, Querier, QuerierError, QuerySlot, ReadError, TenantScope};
+use crate::read::{
+    Notice, Querier, QuerierError, QueryOptions, QuerySlot, ReadError, RunningQuery, Staged,
+    TenantScope,
+};
 use crate::tenants::source_tenants::SourceTenants;
 use crate::tenants::stored_group::unpack;
 use crate::tenants::users::{Caller, Tenants};
@@ -32,6 +35,7 @@ use crate::tracking::Origin;
 mod gaps;
 mod order;
 mod part;
+mod replacing;
 mod senders;
 
 /// Parts that a node evaluates at once. Their results outlive the slots of their queries.
@@ -48,6 +52,13 @@ pub(crate) struct Reader<'r> {
     pub tenant: TenantName,
     pub origin: Option<Origin>,
     pub retentions: Retentions,
+    pub staged: Option<Staged>,
+}
+
+impl Reader<'_> {
+    async fn admit(&self, options: QueryOptions) -> Result<RunningQuery<'_>, QuerierError> {
+        self.querier.admit(QueryOptions { staged: self.staged.clone(), ..options }).await
+    }
 }
 
 /// Why there is no plan, or no results.
@@ -138,7 +149,7 @@ impl Ruler {
     pub(crate) async fn plan_backfill(
         &self,
         reader: &Reader<'_>,
-        choice: Choice,
+        mut choice: Choice,
         start_ms: i64,
         end_ms: i64,
     ) -> Result<Plan, Refusal> {
@@ -150,16 +161,34 @@ impl Ruler {
         let state = self.cluster.state();
         let tenant = reader.tenant.clone();
         let interval_ms = millis(self.config.interval);
-        let times = TimeRange { start_ms: start_ms.max(0), end_ms: end_ms.clamp(0, now_ms) };
+        let lookback_ms = millis(self.querier.parts.settings.lookback);
+        let mut times = TimeRange { start_ms: start_ms.max(0), end_ms: end_ms.clamp(0, now_ms) };
         let engine =
             Engine::new(self.querier.engine_options(&self.querier.options(TenantScope::All)));
         let ordered = self.querier.parts.blocking.run(move || {
             let definitions = Parsed::default().define(&state.rules, &tenant, interval_ms);
             let groups = Vec::from_iter(definitions.iter().map(|it| (&it.key, &*it.group)));
-            order::order(&groups, &choice, times, &engine).map(|order| (order, definitions))
+            let mut replaced = None;
+            let mut warnings = Vec::new();
+            if choice.replaces {
+                let affected = order::affected(&groups, &choice, &engine, lookback_ms);
+                let end_ms = Some(end_ms).filter(|end_ms| *end_ms < i64::MAX);
+                let hours = replacing::hours(&affected, times.start_ms, end_ms, now_ms);
+                let (hours, later) = hours.map_err(Refusal::Conflict)?;
+                times = TimeRange { start_ms: hours.start_ms, end_ms: hours.end_ms - 1 };
+                choice.metrics.clone_from(&hours.metrics);
+                replaced = Some(hours);
+                warnings = later;
+            }
+            let order = order::order(&groups, &choice, times, &engine, lookback_ms);
+            let mut order = order.map_err(Refusal::NotFound)?;
+            order.warnings.append(&mut warnings);
+            replaced.iter_mut().for_each(|it| it.metrics = &it.metrics - &order.refused);
+            Ok::<_, Refusal>((order, definitions, times, replaced))
         });
-        let (order, definitions) =
-            ordered.await.ok_or(QuerierError::Panicked)?.map_err(Refusal::NotFound)?;
+        let (order, definitions, times, replaced) =
+            ordered.await.ok_or(QuerierError::Panicked)??;
+        let start_ms = replaced.as_ref().map_or(start_ms, |it| it.start_ms);
         let of_all = order.jobs.keys().any(|(_, group, _)| definitions[*group].has_sources());
         let last_ms = self.last_deletion_ms(&reader.tenant, of_all)?;
         let mut plan = Plan {
@@ -168,6 +197,7 @@ impl Ruler {
             deletions: Deletions { last_ms, of_all },
             refusals: order.refusals,
             warnings: order.warnings,
+            replaced,
             ..Plan::default()
         };
         // By their source tenants: a group that reads them, and the times that any reads.
@@ -181,6 +211,11 @@ impl Ruler {
             let timing = self.timing(definition);
             let offset_ms = definition.group.query_offset_ms;
             let past_ms = self.past_until_ms(definition, times.end_ms, now_ms).await?;
+            if plan.replaced.is_some() && past_ms < timing.time_until(times.end_ms + offset_ms) {
+                let name = &definition.key.name;
+                let why = format!("group {name} has not finished {} yet", date(times.end_ms));
+                return Err(Refusal::Unavailable(why));
+            }
             for (_, rules) in own.clone() {
                 self.check_inputs(reader, definition, rules, &mut plan);
                 let Some(read) = rules.read else { continue };
@@ -190,7 +225,7 @@ impl Ruler {
                 *all = order::joined(*all, read);
             }
             plan.jobs.extend(own.map(
-                |((pass, _, metric), Rules { positions, times, reader, .. })| {
+                |((pass, _, metric), Rules { positions, times, reader, inputs, .. })| {
                     let first_ms =
                         timing.time_after(times.start_ms.clamp(0, now_ms) + offset_ms - 1);
                     let last_ms =
@@ -204,6 +239,7 @@ impl Ruler {
                         rules: positions.clone(),
                         others: others_of(&definitions, metric, at, positions),
                         reader: reader.clone(),
+                        inputs: inputs.clone(),
                         first_ms: first_ms - offset_ms,
                         last_ms: last_ms - offset_ms,
                         interval_ms: definition.interval_ms,
@@ -239,6 +275,7 @@ impl Ruler {
         let pending = state.series_deletions().filter(|deletion| {
             let tenant = deletion.tenant.as_str();
             deletion.phase == DeletionPhase::Pending
+                && deletion.correction.is_none()
                 && sources
                     .as_ref()
                     .map_or(tenant == definition.tenant.as_str(), |it| it.includes(tenant))
@@ -286,6 +323,10 @@ impl Ruler {
         let why = "a tenant or some series were deleted during the backfill";
         let is_known = self.last_deletion_ms(tenant, known.of_all)? <= known.last_ms;
         is_known.then_some(()).ok_or(Refusal::Conflict(why.into()))
+    }
+
+    pub(crate) fn staged(&self, reader: &Reader<'_>, revision: &str) -> Result<Staged, Refusal> {
+        Staged::of(&self.cluster.state(), &reader.tenant, revision).map_err(Refusal::Conflict)
     }
 
     fn time_for_backfill(&self) -> Result<i64, Refusal> {

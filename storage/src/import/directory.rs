@@ -143,7 +143,7 @@ impl Importer<'_> {
         match self.open_block(&dir, local, &mut meta, scratch.as_deref()).await {
             Ok(block) => {
                 seen.uploaded += usize::from(self.inventory.has_sources(local));
-                self.upload(&block, meta).await?;
+                self.upload(block, meta).await?;
             }
             Err(_) if self.is_gone(&dir) => seen.gone.push((dir, meta)),
             Err(error) => self.refuse(&dir, &error),

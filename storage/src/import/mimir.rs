@@ -239,7 +239,7 @@ impl Importer<'_> {
         // Its files stay open.
         self.files.remove_dir_all(&dir).map_err(StorageError::failed("remove", dir.display()))?;
         match opened {
-            Ok(opened) => self.upload(&opened, meta).await.map(Ok),
+            Ok(opened) => self.upload(opened, meta).await.map(Ok),
             Err(error) => Ok(Err(error)),
         }
     }

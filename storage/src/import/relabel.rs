@@ -12,23 +12,24 @@ use proto::Labels;
 use ulid::Ulid;
 
 use super::local::OpenBlock;
-use crate::StorageError;
 use crate::block::ahead::ReadAhead;
 use crate::block::index::Index;
 use crate::block::{BlockMeta, BlockSpec, BlockWriter};
+use crate::{Chunk, StorageError};
 
 /// Names the folder of the copy.
 const COPY: Ulid = Ulid(1);
 const AHEAD_BYTES_MAX: u64 = 1 << 20;
 
-/// Writes a copy below `scratch` in which each series has those of `labels` that it lacked. Returns
-/// its folder and its meta.
+/// Writes a copy below `scratch` in which each series has those of `labels` that it lacked, and the
+/// chunks that `keep` leaves it. Returns its folder and its meta, unless nothing is left.
 pub(super) async fn with_labels(
     block: OpenBlock,
     labels: &BTreeMap<String, String>,
     files: &Arc<dyn Files>,
     scratch: &Path,
-) -> Result<(PathBuf, BlockMeta), StorageError> {
+    keep: impl Fn(&Labels, Vec<Chunk>) -> Result<Vec<Chunk>, StorageError>,
+) -> Result<Option<(PathBuf, BlockMeta)>, StorageError> {
     let OpenBlock { index, segments, .. } = block;
     let series = sorted_series(&index, labels).await?;
     let spec =
@@ -44,11 +45,9 @@ pub(super) async fn with_labels(
                 chunks.push(segments.chunk(location).await?);
             }
         }
-        writer.add(&equal[0].0, chunks)?;
+        writer.add(&equal[0].0, keep(&equal[0].0, chunks)?)?;
     }
-    let meta = writer.finish()?;
-    let meta = meta.ok_or_else(|| StorageError::Invalid("it has no samples".to_owned()))?;
-    Ok((scratch.join(COPY.to_string()), meta))
+    Ok(writer.finish()?.map(|meta| (scratch.join(COPY.to_string()), meta)))
 }
 
 /// The new labels of all series in their order, each with the id of the series in the index.

@@ -84,7 +84,7 @@ impl Importer<'_> {
             (self.report)(Progress::Begun(local));
             let block = OpenBlock::verified(self.files.as_ref(), &dir, local).await?;
             let block = self.keeping_own_labels(block, &mut meta, Some(scratch)).await?;
-            self.upload(&block, meta).await?;
+            self.upload(block, meta).await?;
         }
         self.files.remove_dir_all(&dir).map_err(StorageError::failed("remove", dir.display()))
     }

@@ -58,6 +58,21 @@ impl PackedSeries {
         Ok(ranges)
     }
 
+    /// Takes a label from all series. Its pairs stay, and so do the IDs.
+    pub fn drop_label(&mut self, name: &str) {
+        let dropped = self.pairs.numbers_of(name);
+        for group in self.groups.iter_mut().filter(|_| !dropped.is_empty()) {
+            let mut kept = Vec::with_capacity(group.numbers.len());
+            let mut start = 0;
+            for series in &mut group.series {
+                let own = &group.numbers[start..series.numbers_end];
+                kept.extend(own.iter().filter(|number| !dropped.contains(number)));
+                start = std::mem::replace(&mut series.numbers_end, kept.len());
+            }
+            group.numbers = kept;
+        }
+    }
+
     /// Keeps only the labels of the series.
     pub fn drop_chunks(&mut self) {
         for group in &mut self.groups {

@@ -18,6 +18,7 @@ mod distributed;
 mod drain;
 mod edges;
 mod endpoints;
+mod export;
 mod full_disk;
 mod grafana;
 mod ha_pairs;

@@ -41,7 +41,8 @@ fn every_flag_that_is_named_exists() {
         grpc-client-tls-ca grpc-client-tls-cert grpc-client-tls-key enable-feature \
         victoria-metrics prometheus thanos part set-file storage.tsdb.path diff \
         selector.relabel-config store.sd-files scrapes timings ignored on out hold short light \
-        scrape.timestamp-tolerance victoria-metrics-cluster before failovers";
+        scrape.timestamp-tolerance victoria-metrics-cluster before failovers \
+        storage.tsdb.retention.time";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {

@@ -38,6 +38,8 @@ pub(super) struct Query {
     pub unset: BTreeSet<String>,
     /// Set for a rule that reads only its own tenant.
     pub omits_tenant_label: bool,
+    /// The metric that it records, if it is such a rule.
+    pub records: Option<String>,
 }
 
 /// The variables that have a value, by their names.
@@ -137,6 +139,7 @@ impl Variables {
             lacks,
             unset,
             omits_tenant_label: false,
+            records: None,
         }
     }
 
@@ -261,6 +264,9 @@ fn collect(value: &Value, place: (&str, &str), variables: &Variables, all: &mut 
             all.extend(expr.map(|expr| variables.query(&format!("{file}, {title}"), expr)));
             object.values().for_each(|inner| collect(inner, (file, title), variables, all));
         }
+    }
+    if let (Some(metric), Some(query)) = (value["record"].as_str(), all.get_mut(first)) {
+        query.records = Some(metric.to_owned());
     }
     // Grafana's own rules have a title instead, and are ordinary queries to granary.
     let is_rule = value["record"].is_string() || value["alert"].is_string();

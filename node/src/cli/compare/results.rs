@@ -11,9 +11,14 @@ use crate::backfill::date;
 use crate::cli::admin::ApiResponse;
 
 /// The differences that do not count.
+#[derive(Clone, Default)]
 pub(super) struct Leniency {
     pub tolerance: f64,
     pub labels: BTreeSet<String>,
+    /// So many points of a series may differ.
+    pub spare_points: usize,
+    /// Points up to this time are ignored.
+    pub after_ms: i64,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -71,7 +76,7 @@ pub(super) fn compare(old: &[u8], new: &[u8], leniency: &Leniency) -> Outcome {
         lines.extend(only.first().map(|it| format!("only {whose} has {count} series, as {it}")));
     }
     let differences = Vec::from_iter(old.iter().filter_map(|(labels, old)| {
-        Some(format!("{labels} {}", difference(old, new.get(labels)?, leniency.tolerance)?))
+        Some(format!("{labels} {}", difference(old, new.get(labels)?, leniency)?))
     }));
     let count = differences.len();
     lines.extend(differences.first().map(|it| format!("{count} series differ, as {it}")));
@@ -103,13 +108,14 @@ fn series_of(body: &[u8], leniency: &Leniency) -> Result<BTreeMap<Labels, Points
     Ok(all)
 }
 
-fn difference(old: &Points, new: &Points, tolerance: f64) -> Option<String> {
+fn difference(old: &Points, new: &Points, leniency: &Leniency) -> Option<String> {
     let all = BTreeSet::from_iter(old.keys().chain(new.keys()));
     let times = Vec::from_iter(all.iter().filter(|time_ms| {
         let both = old.get(**time_ms).zip(new.get(**time_ms));
-        !both.is_some_and(|(old, new)| is_equal(old, new, tolerance))
+        ***time_ms > leniency.after_ms
+            && !both.is_some_and(|(old, new)| is_equal(old, new, leniency.tolerance))
     }));
-    let first_ms = ***times.first()?;
+    let first_ms = ***times.first().filter(|_| times.len() > leniency.spare_points)?;
     let [old, new] = [old, new].map(|points| match points.get(&first_ms) {
         Some(Value::String(number)) => number.clone(),
         Some(histogram) => format!("{:.200}", histogram.to_string()),
@@ -159,7 +165,11 @@ mod tests {
             json!({"data": {"result": result}}).to_string()
         });
         let labels = ["ignored", "too"].map(str::to_owned).into();
-        compare(old.as_bytes(), new.as_bytes(), &Leniency { tolerance: 1e-3, labels })
+        compare(
+            old.as_bytes(),
+            new.as_bytes(),
+            &Leniency { tolerance: 1e-3, labels, spare_points: 0, after_ms: -1 },
+        )
     }
 
     #[test]

@@ -10,7 +10,7 @@ use crate::cli::admin::ApiResponse;
 use crate::cli::grid::printable;
 use crate::cli::remote::{Failure, Remote};
 
-const LABEL_MATTERS: &str = "granary's tenant label changes this result: start the nodes with \
+pub(super) const LABEL_MATTERS: &str = "granary's tenant label changes this result: start the nodes with \
     --query.omit-tenant-label, and query one tenant";
 
 /// The body of a response, or why the query has failed.
@@ -103,7 +103,10 @@ impl Systems {
 }
 
 /// The outer error is one that all further queries would get too.
-async fn evaluate(remote: &Remote, form: &[(&str, String)]) -> Result<Response, CliError> {
+pub(super) async fn evaluate(
+    remote: &Remote,
+    form: &[(&str, String)],
+) -> Result<Response, CliError> {
     match remote.below("api/v1/query_range").fetch(form).await {
         Err(Failure { status: None | Some(401 | 403 | 404), text }) => {
             Err(CliError::Failed(printable(&text)))

@@ -110,7 +110,9 @@ impl Report {
 
     fn heading(&self, meta: &BlockMeta) -> String {
         let number = self.imported + self.present + self.refused + 1;
-        format!("[{number}/{}] {} to {}", self.found, date(meta.min_time), date(meta.max_time))
+        // Days are found one by one.
+        let all = if self.has_days { String::new() } else { format!("/{}", self.found) };
+        format!("[{number}{all}] {} to {}", date(meta.min_time), date(meta.max_time))
     }
 
     fn count(&mut self, meta: &BlockMeta) {
@@ -169,7 +171,7 @@ impl Report {
         self.imported + self.present > 0
     }
 
-    pub(super) fn summary(&self) -> String {
+    pub(super) fn summary(&self, is_revision: bool) -> String {
         let Report { imported, present, .. } = self;
         let all = self.totals.values();
         let samples = all.clone().map(|totals| totals.samples).fold(0, u64::saturating_add);
@@ -187,13 +189,13 @@ impl Report {
         }
         let oldest_ms = all.filter_map(|totals| Some(totals.times_ms?.0)).min();
         let Some(oldest_ms) = oldest_ms else { return text };
-        if !self.is_dry {
+        if !self.is_dry && !is_revision {
             text += "queries return them after the next bucket listing\n";
         }
         if self.retention_ms.is_none() {
             text += &format!(
                 "the oldest sample is from {}, and the nodes' retention applies: --node checks \
-                 it\n",
+                 it, and leaves out results that loaded rules have recorded too\n",
                 date(oldest_ms)
             );
         }

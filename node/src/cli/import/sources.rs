@@ -170,7 +170,9 @@ pub(super) fn of(
 /// A filter that is ignored would import more than was asked for.
 fn refuse(arguments: &ArgMatches, flags: &[&str], source: &str) -> Result<(), CliError> {
     let given = Some(clap::parser::ValueSource::CommandLine);
-    match flags.iter().find(|flag| arguments.value_source(flag) == given) {
+    let is_replaced =
+        |flag| arguments.get_flag("replace") && ["start", "end", "match"].contains(flag);
+    match flags.iter().find(|flag| arguments.value_source(flag) == given && !is_replaced(*flag)) {
         Some(flag) => Err(usage(format!("--{flag} does not apply to {source}"))),
         None => Ok(()),
     }

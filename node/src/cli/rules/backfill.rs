@@ -1,7 +1,6 @@
 //! `granary rules backfill`.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +12,20 @@ use storage::import::{Importer, Progress, Target};
 use storage::{Chunk, StorageError};
 use tokio::runtime::Runtime;
 
-use crate::backfill::wire::{Counts, Job, Plan};
+use crate::backfill::wire::{Counts, Job, Plan, Replaced, hull};
 use crate::backfill::{Backfill, Report, Request, Surroundings, date};
 use crate::cli::admin::Question;
 use crate::cli::bucket::open_bucket;
 use crate::cli::command::{asks_a_node, example};
+use crate::cli::correction::{self, Scope, unchanged};
 use crate::cli::grid::{Grid, printable};
 use crate::cli::import::{Scratch, ask_node, check_bucket};
+use crate::cli::progress::Bar;
 use crate::cli::times::time_ms;
-use crate::cli::{CliError, print};
+use crate::cli::{CliError, notation, print};
 
 /// A request may run several queries, each until `--query.timeout`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
-/// Without a terminal, progress is a line after so many milliseconds.
-const LOG_EVERY_MS: i64 = 10_000;
-const BAR_CHARS: usize = 20;
-/// A longer line may wrap, and could not be overwritten.
-const LINE_CHARS: usize = 79;
 
 pub(super) fn command() -> Command {
     let arguments = [
@@ -83,6 +79,9 @@ pub(super) fn command() -> Command {
             .help("Only show the rules and their times"),
     ];
     asks_a_node(Command::new("backfill").args(arguments))
+        .args(correction::arguments(
+            "Replace the existing results too, and those of the rules that read them",
+        ))
         .about("Evaluate recording rules at the past times that have no result")
         .long_about(
             "Evaluate recording rules at the past times that have no result.\n\n\
@@ -100,15 +99,15 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let name = arguments.get_one::<String>("tenant").map_or("", String::as_str);
     let tenant = TenantName::new(name).map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
     let cluster = ask_node(arguments, &tenant)?.expect("--node has a default");
-    let backfill = backfill_of(arguments)?;
+    let mut backfill = backfill_of(arguments)?;
     let mut terminal = Terminal::new(arguments, now_ms);
     let plan = backfill.plan(&mut terminal);
-    terminal.clear();
+    terminal.bar.clear();
     let mut plan = plan.map_err(|why| CliError::Failed(printable(&why)))?;
     if cluster.retention_ms[0] > 0 {
         keep_within_retention(&mut plan, now_ms() - cluster.retention_ms[0])?;
     }
-    let Plan { jobs, deletions, missing, refusals, warnings, .. } = plan;
+    let Plan { jobs, mut deletions, missing, refusals, warnings, replaced, .. } = plan;
     if !missing.is_empty() && !backfill.allows_missing {
         let why = printable(&missing.join("; "));
         return Err(CliError::Failed(format!("{why}. --allow-missing-data accepts such results")));
@@ -118,21 +117,32 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     }
     missing.iter().chain(&warnings).for_each(|text| eprintln!("warning: {}", printable(text)));
     refusals.iter().for_each(|text| eprintln!("{}", printable(text)));
+    let scope = scope_of(arguments, &tenant, replaced)?;
     if arguments.get_flag("dry-run") {
-        return print(&table_of_jobs(&jobs)).and(outcome(refusals.len()));
+        print(&table_of_jobs(&jobs))?;
+        return scope.iter().try_for_each(Scope::describe).and(outcome(refusals.len()));
     }
     let (bucket, runtime) = open_bucket(arguments)?;
     let parent = arguments.get_one::<PathBuf>("tmp-dir").cloned();
     let tenant_label = cluster.tenant_label;
-    let target = Target { tenant, tenant_label, labels: BTreeMap::new(), without: Vec::new() };
+    if let Some(id) = &cluster.cluster {
+        runtime
+            .block_on(check_bucket(&bucket, id))
+            .map_err(|it| CliError::Failed(it.to_string()))?;
+    }
+    let begun = scope.as_ref().map(Scope::begin).transpose()?;
+    backfill.revision = begun.as_ref().map(|begun| begun.revision.clone());
+    deletions.last_ms = begun.iter().map(|it| it.began_ms).fold(deletions.last_ms, i64::max);
+    let labels = begun.iter().map(|begun| begun.label()).collect();
+    let target = Target { tenant, tenant_label, labels, without: Vec::new() };
     let tell = &mut |progress: Progress<'_>| {
         if let Progress::Warning(text) = progress {
             eprintln!("warning: {}", printable(&text));
         }
     };
     let opened = runtime.block_on(async {
-        if let Some(id) = &cluster.cluster {
-            check_bucket(&bucket, id).await?;
+        if let (Some(begun), Some(id)) = (&begun, &cluster.cluster) {
+            begun.await_backup(&bucket, id).await?;
         }
         let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms())?;
         let importer = Importer::open(&bucket, Arc::new(OsFiles), target, now_ms, tell).await?;
@@ -141,17 +151,41 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let (importer, scratch) = opened.map_err(|error| CliError::Failed(error.to_string()))?;
     terminal.uploads = Some(Uploads { importer, scratch, runtime });
     let report = backfill.carry_out(jobs, deletions, &mut terminal);
-    terminal.clear();
-    let report = report.map_err(|why| {
-        CliError::Failed(format!("{}; a second run goes on from here", printable(&why)))
+    terminal.bar.clear();
+    let report = report.map_err(|why| match scope {
+        Some(_) => unchanged(printable(&why)),
+        None => CliError::Failed(format!("{}; a second run goes on from here", printable(&why))),
     })?;
     print(&table_of_report(&report))?;
     let remarks = report.jobs.iter().flat_map(|(job, counts)| remarks(job, counts));
-    for text in remarks.chain(kept_results(&report)) {
+    for text in remarks.chain(suspect_results(&report).filter(|_| scope.is_none())) {
         eprintln!("warning: {}", printable(&text));
     }
     let lacking = report.jobs.iter().filter(|(_, it)| it.failed + it.deleted_samples > 0);
-    outcome(refusals.len() + lacking.count())
+    let lacking = lacking.count();
+    if let (Some(scope), Some(begun)) = (scope, begun) {
+        let gap = (lacking > 0).then(|| "Some rules have failed at some times.".to_owned());
+        scope.finish(&begun, gap)?;
+    }
+    outcome(refusals.len() + lacking)
+}
+
+fn scope_of<'a>(
+    arguments: &'a ArgMatches,
+    tenant: &TenantName,
+    replaced: Option<Replaced>,
+) -> Result<Option<Scope<'a>>, CliError> {
+    let Replaced { metrics, start_ms, end_ms } = match replaced {
+        None if arguments.get_flag("replace") => {
+            return Err(unchanged("the node runs an earlier release"));
+        }
+        None => return Ok(None),
+        Some(replaced) if replaced.metrics.is_empty() => return Err(unchanged("see above")),
+        Some(replaced) => replaced,
+    };
+    let selectors =
+        vec![format!("{{__name__=~{}}}", notation::quoted(&notation::any_metric(&metrics)))];
+    Ok(Some(Scope { arguments, tenant: tenant.clone(), selectors, times: start_ms..end_ms }))
 }
 
 fn backfill_of(arguments: &ArgMatches) -> Result<Backfill, CliError> {
@@ -165,11 +199,13 @@ fn backfill_of(arguments: &ArgMatches) -> Result<Backfill, CliError> {
             value => parameters.extend(value.map(|value| (name, value.clone()))),
         }
     }
+    parameters.extend(arguments.get_flag("replace").then(|| ("replace", "true".to_owned())));
     time_ms(arguments, "start").and(time_ms(arguments, "end"))?;
     Ok(Backfill {
         parameters,
         has_exact_labels: arguments.get_flag("exact-labels"),
         allows_missing: arguments.get_flag("allow-missing-data"),
+        revision: None,
     })
 }
 
@@ -240,19 +276,31 @@ fn remarks(job: &Job, counts: &Counts) -> impl Iterator<Item = String> {
     [other, deleted, failed, reader].into_iter().flatten()
 }
 
-fn present_ms(job: &Job, counts: &Counts) -> i64 {
-    counts.present as i64 * job.interval_ms / job.rules.len().max(1) as i64
-}
-
-/// About rules that had results while their input had none.
-fn kept_results(report: &Report) -> impl Iterator<Item = String> {
-    report.jobs.iter().filter(|(_, had)| had.filled > 0).filter_map(|(input, had)| {
-        let reader = input.reader.as_ref()?;
-        let mut jobs = report.jobs.iter().filter(|(job, _)| job.metric == *reader);
-        let had_ms = present_ms(input, had) + input.interval_ms;
-        jobs.any(|(job, counts)| present_ms(job, counts) > had_ms + job.interval_ms).then(|| {
-            format!("{reader} keeps its earlier results, which may lack those of {}", input.metric)
-        })
+/// About results that were recorded while their input had none, or while samples were late.
+fn suspect_results(report: &Report) -> impl Iterator<Item = String> {
+    report.jobs.iter().filter_map(|(job, counts)| {
+        let (first_ms, last_ms) = counts.spans.present?;
+        let mut suspect = counts.spans.incomplete;
+        let mut lacked = suspect.map(|_| "late samples".to_owned());
+        for (input, had) in &report.jobs {
+            let read = job.inputs.get(&input.metric).zip(had.spans.filled);
+            let Some((reach_ms, filled)) = read else {
+                continue;
+            };
+            let both = (filled.0.max(first_ms), last_ms.min(filled.1.saturating_add(*reach_ms)));
+            if both.0 <= both.1 {
+                suspect = hull(suspect, Some(both));
+                lacked = Some(format!("those of {}", input.metric));
+            }
+        }
+        let ((start_ms, end_ms), lacked) = suspect.zip(lacked)?;
+        Some(format!(
+            "{0} keeps its earlier results, which may lack {lacked}. To correct them, run this with \
+             --replace --rule={0} --start={1} --end={2}",
+            job.metric,
+            date(start_ms),
+            date(end_ms + 1_000)
+        ))
     })
 }
 
@@ -265,21 +313,12 @@ struct Uploads<'u> {
 struct Terminal<'t, 'u> {
     arguments: &'t ArgMatches,
     uploads: Option<Uploads<'u>>,
-    now_ms: fn() -> i64,
-    has_bar: bool,
-    logged_ms: i64,
+    bar: Bar,
 }
 
 impl<'t> Terminal<'t, '_> {
     fn new(arguments: &'t ArgMatches, now_ms: fn() -> i64) -> Self {
-        let has_bar = std::io::stderr().is_terminal();
-        Terminal { arguments, uploads: None, now_ms, has_bar, logged_ms: now_ms() }
-    }
-
-    fn clear(&self) {
-        if self.has_bar {
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
-        }
+        Terminal { arguments, uploads: None, bar: Bar::new(now_ms) }
     }
 }
 
@@ -303,28 +342,10 @@ impl Surroundings for Terminal<'_, '_> {
     }
 
     fn show(&mut self, done: f64, what: &str) {
-        self.print(done, what, !self.has_bar);
+        self.bar.show(done, what);
     }
 
-    /// A bar would cut off the reason.
     fn show_wait(&mut self, done: f64, what: &str) {
-        self.print(done, what, true);
-    }
-}
-
-impl Terminal<'_, '_> {
-    fn print(&mut self, done: f64, what: &str, is_logged: bool) {
-        let line = format!("{:3.0}% {}", (done * 100.0).floor(), printable(what));
-        let now_ms = (self.now_ms)();
-        // If nobody can see it, the work goes on.
-        if now_ms >= self.logged_ms + LOG_EVERY_MS && is_logged {
-            self.logged_ms = now_ms;
-            self.clear();
-            let _ = writeln!(std::io::stderr(), "{line}");
-        } else if self.has_bar {
-            let bar = "#".repeat((done * BAR_CHARS as f64) as usize);
-            let line = format!("[{bar:<BAR_CHARS$}] {line}");
-            let _ = write!(std::io::stderr(), "\r\x1b[K{line:.LINE_CHARS$}");
-        }
+        self.bar.show_wait(done, what);
     }
 }

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use actix_web::{HttpRequest, HttpResponse, web};
+use cluster::ClusterState;
 use cluster::state::{ForeignBlocks, ForeignTenant};
 use cluster::{Answer, Command};
 use proto::TenantName;
@@ -19,6 +20,8 @@ use crate::blocks::shipping::Shipping;
 use crate::blocks::trash::NO_TRASH_YET;
 use crate::config::value::duration_text;
 use crate::read::stored::NOT_MOVED_YET;
+use crate::server::guard::caller_of;
+use crate::tenants::stored_group::unpack;
 
 /// Most jobs that an answer lists.
 const JOBS_SHOWN_MAX: usize = 100;
@@ -40,6 +43,7 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
             "tenant_label": edge.blocks.shipping().map(|s| s.index().options().tenant_label.clone()),
             "deleting": state.is_deleting(tenant.as_str()),
             "retention_ms": [kept.raw_ms, kept.five_minutes_ms, kept.hour_ms],
+            "recorded": caller_of(&request).may_name(&tenant).then(|| recorded(&state, &tenant)),
         })
     });
     HttpResponse::Ok().json(json!({
@@ -50,6 +54,19 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
         "idle": edge.blocks.compactor().and_then(|compactor| compactor.why_idle()),
         "set_aside": set_aside.map(|block| block.to_string()).collect::<Vec<_>>(),
     }))
+}
+
+/// What a tenant's rules write, and since when.
+fn recorded(state: &ClusterState, tenant: &TenantName) -> Vec<serde_json::Value> {
+    let mut all = Vec::new();
+    for (_, stored) in state.rules.of(tenant.as_str()) {
+        let Ok(group) = unpack(&stored.packed) else { continue };
+        let from_ms = stored.created_ms - group.query_offset_ms;
+        all.extend(group.rules.iter().map(|rule| {
+            json!({"name": rule.name, "is_alert": rule.alerting.is_some(), "from_ms": from_ms})
+        }));
+    }
+    all
 }
 
 fn status_of(shipping: &Shipping) -> BucketStatus {

@@ -28,7 +28,8 @@ async fn plan(
         ["namespace", "group", "rule"].map(|name| params.get(name).map(str::to_owned));
     let start_ms = params.required_time("start")?;
     let end_ms = params.time("end")?;
-    let choice = Choice { namespace, group, rule };
+    let replaces = params.flag("replace", false)?;
+    let choice = Choice { namespace, group, rule, replaces, ..Choice::default() };
     let plan = rules.ruler.plan_backfill(&reader, choice, start_ms, end_ms.unwrap_or(i64::MAX));
     Ok(HttpResponse::Ok().json(plan.await?))
 }
@@ -40,7 +41,7 @@ async fn results(
     rules: web::Data<RulesApi>,
 ) -> Result<HttpResponse, ApiError> {
     let params = Params::of(&request, &[])?;
-    let reader = api.reader(&request, &params)?;
+    let mut reader = api.reader(&request, &params)?;
     let listed_ms =
         params.number("listed_ms")?.ok_or_else(|| invalid("listed_ms", "it is missing"))?;
     let last_ms = params.number("deleted_ms")?.unwrap_or(0);
@@ -48,6 +49,7 @@ async fn results(
     rules.ruler.check_deletions(&reader.tenant, deletions)?;
     rules.ruler.check_list(listed_ms)?;
     let Some(part) = params.get("part") else { return Ok(HttpResponse::Ok().json(())) };
+    reader.staged = params.get("revision").map(|id| rules.ruler.staged(&reader, id)).transpose()?;
     let part = serde_json::from_str(part).map_err(|error| invalid("part", &error.to_string()))?;
     match rules.ruler.backfill(&reader, part).await {
         Err(Refusal::TooLarge(why)) => Ok(HttpResponse::Ok().json(Outcome::TooLarge(why))),
@@ -69,7 +71,8 @@ impl QueryApi {
         let compactor =
             request.app_data::<web::Data<AdminEdge>>().and_then(|it| it.blocks.compactor());
         let retentions = compactor.map(|it| it.retentions()).unwrap_or_default();
-        Ok(Reader { retentions, querier: &self.querier, caller, tenant, origin: options.origin })
+        let origin = options.origin;
+        Ok(Reader { retentions, querier: &self.querier, caller, tenant, origin, staged: None })
     }
 }
 

@@ -25,6 +25,7 @@ use crate::read::sources::TimeRange;
 use crate::server::endpoints::DELETION_PATHS;
 use crate::tenants::users::Tenants;
 
+mod correction;
 mod preview;
 mod status;
 mod times;
@@ -55,8 +56,15 @@ type Api = web::Data<QueryApi>;
 type Edge = web::Data<AdminEdge>;
 
 async fn delete(request: HttpRequest, body: Form, api: Api, edge: Edge) -> HttpResponse {
-    let names = ["match[]", "start", "end", "dry_run", "skip_delay", "tenant_label"];
-    respond(async { Call::of(&request, &body, &api, &edge, &names)?.delete().await }.await)
+    let outcome = async {
+        if Params::of(&request, &body).is_ok_and(|params| params.get("revision").is_some()) {
+            let names = ["revision", "listed_ms", "dry_run"];
+            return Call::of(&request, &body, &api, &edge, &names)?.correct().await;
+        }
+        let names = ["match[]", "start", "end", "dry_run", "skip_delay", "tenant_label", "replace"];
+        Call::of(&request, &body, &api, &edge, &names)?.delete().await
+    };
+    respond(outcome.await)
 }
 
 async fn undo(request: HttpRequest, body: Form, api: Api, edge: Edge) -> HttpResponse {
@@ -167,10 +175,11 @@ impl<'a> Call<'a> {
     async fn delete(&self) -> Result<HttpResponse, ApiError> {
         let tenant = self.tenant()?;
         let texts = self.params.selector_texts()?;
+        let is_replaced = self.params.flag("replace", false)?;
         let bytes: usize = texts.iter().map(String::len).sum();
         if texts.is_empty() {
             return Err(ApiError::bad_data("no match[] parameter provided"));
-        } else if bytes > SELECTOR_BYTES_MAX {
+        } else if bytes > SELECTOR_BYTES_MAX && !is_replaced {
             let why =
                 format!("they have {bytes} bytes; one deletion may have {SELECTOR_BYTES_MAX}");
             return Err(invalid("match[]", &why));
@@ -223,6 +232,9 @@ impl<'a> Call<'a> {
         if deletion.bytes() > SERIES_DELETION_BYTES_MAX {
             return Err(invalid("match[]", "there are too many matchers for one deletion"));
         }
+        if is_replaced {
+            self.check_correction(times)?;
+        }
         if is_dry_run {
             let state = self.edge.cluster.state();
             match preview::of(&running, state.clone(), &deletion, &selectors, times).await {
@@ -236,7 +248,11 @@ impl<'a> Call<'a> {
         let node = self.edge.cluster.node_id();
         let key =
             (node.0, &deletion.tenant, &deletion.selectors, start_ms, end_ms, now_ms, delay_ms);
-        deletion.id = format!("{:016x}", FixedHasher::default().hash_one(key));
+        let hash = FixedHasher::default().hash_one(key);
+        deletion.id = format!("{hash:016x}");
+        if is_replaced {
+            return self.begin_correction(deletion.staging(hash)).await;
+        }
         let SeriesDeletion { id, user, selectors, .. } = deletion.clone();
         let selectors = json!(selectors).to_string();
         tracing::warn!(audit = true, user, %tenant, id, selectors, start_ms, end_ms, skips_delay, "a deletion is requested");

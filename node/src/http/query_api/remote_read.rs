@@ -3,7 +3,7 @@
 //! The whole answer is written before its first byte is sent, so every error has a status. A stream
 //! that ended early would look complete.
 
-use actix_web::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderValue};
+use actix_web::http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue};
 use actix_web::{HttpRequest, HttpResponse, web};
 use prost::Message;
 use proto::Times;
@@ -28,6 +28,10 @@ use crate::read::notices::{Effect, Reader};
 use crate::read::sources::TimeRange;
 use crate::read::{Budget, ReadError};
 
+mod verbatim;
+
+pub(crate) use verbatim::{CAVEATS_HEADER, Caveat};
+
 const SAMPLES_TYPE: &str = "application/x-protobuf";
 const CHUNKS_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
 
@@ -46,7 +50,12 @@ impl QueryApi {
         request: &HttpRequest,
         payload: web::Payload,
     ) -> Result<HttpResponse, ApiError> {
-        let (options, hides_tenant) = self.export_options(request, &Params::of(request, &[])?)?;
+        let params = Params::of(request, &[])?;
+        let (mut options, hides_tenant) = self.export_options(request, &params)?;
+        let is_for_export = params.flag("export", false)?;
+        if is_for_export {
+            options.partial_response = params.flag("partial_response", false)?;
+        }
         let encoding = request.headers().get(CONTENT_ENCODING);
         if encoding.is_some_and(|name| !name.as_bytes().eq_ignore_ascii_case(b"snappy")) {
             return Err(ApiError::unsupported("the Content-Encoding of remote read is snappy"));
@@ -55,17 +64,22 @@ impl QueryApi {
         let running = self.querier.admit(options).await?;
         let read = running.compute(move || decode_remote_read(&sent)).await?.map_err(refused)?;
         let mut body = Vec::new();
-        for (number, query) in (0..).zip(read.queries) {
-            let wanted = export_request(query, hides_tenant);
+        let all = read.queries.into_iter().map(|query| export_request(query, hides_tenant));
+        let mut all = Vec::from_iter(all);
+        if is_for_export {
+            all = Vec::from_iter(verbatim::joined(all));
+        }
+        let mut coarser = None;
+        for (number, wanted) in (0..).zip(all) {
             let output = Output { number, labels_only: wanted.labels_only };
             let written = running.export(wanted, move |export| {
                 match read.response_type {
                     ResponseType::Samples => output.put_samples(export, &mut body)?,
                     ResponseType::StreamedXorChunks => output.put_frames(export, &mut body)?,
                 }
-                Ok(body)
+                Ok((body, export.coarser_chunks()))
             });
-            body = written.await?.items;
+            (body, coarser) = written.await?.items;
         }
         let slot = running.slot().clone();
         if let Some(fatal) = slot.notices().with(Effect::Fail, Reader::RemoteRead).next() {
@@ -79,9 +93,14 @@ impl QueryApi {
             }
             ResponseType::StreamedXorChunks => vec![(CONTENT_TYPE, CHUNKS_TYPE)],
         };
+        let caveats =
+            is_for_export.then(|| verbatim::caveats(slot.notices().iter().chain(&coarser)));
         let mut response = Answer::written(body, slot).response(self.parts().blocking.clone());
         for (name, value) in headers {
             response.headers_mut().insert(name, HeaderValue::from_static(value));
+        }
+        for caveat in caveats.into_iter().flatten() {
+            response.headers_mut().append(HeaderName::from_static(CAVEATS_HEADER), caveat);
         }
         Ok(response)
     }

@@ -9,7 +9,7 @@ use rules::Value;
 use storage::chunk::{self, ChunkWriter};
 
 use crate::backfill::date;
-use crate::backfill::wire::{Counts, Outcome, Part, Series};
+use crate::backfill::wire::{Counts, Outcome, Part, Series, hull};
 use crate::read::past::{StoredSeries, StoredTimes};
 use crate::read::sources::TimeRange;
 
@@ -218,8 +218,16 @@ impl Gaps {
         }
         for step in self.grid.filled() {
             for (at, rule) in rules.iter().enumerate() {
+                let now = Some((self.grid.time_ms(step), self.grid.time_ms(step)));
+                let spans = &mut counts.spans;
+                spans.filled = hull(spans.filled, now.filter(|_| filled[at][step]));
                 match (taken[at][step], rule.failures.get(&step)) {
-                    (Has::Result, _) => counts.present += 1,
+                    (Has::Result, _) => {
+                        counts.present += 1;
+                        spans.present = hull(spans.present, now);
+                        let incomplete = now.filter(|_| self.is_incomplete(step));
+                        spans.incomplete = hull(spans.incomplete, incomplete);
+                    }
                     (Has::OtherLabels, _) => counts.other += 1,
                     (Has::Nothing, None) => counts.filled += u64::from(filled[at][step]),
                     (Has::Nothing, Some(why)) => {

@@ -1,6 +1,6 @@
 //! Which rules a backfill evaluates, and in which order.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::state::GroupKey;
 use proto::labels::METRIC_NAME;
@@ -16,6 +16,10 @@ pub(crate) struct Choice {
     pub namespace: Option<String>,
     pub group: Option<String>,
     pub rule: Option<String>,
+    /// Whether existing results are replaced.
+    pub replaces: bool,
+    /// The rules for these metrics count as chosen too.
+    pub metrics: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -23,6 +27,8 @@ pub(super) struct Order {
     /// By pass, position of the group, and metric.
     pub jobs: BTreeMap<(usize, usize, String), Rules>,
     pub refusals: Vec<String>,
+    /// The metrics of the rules that are refused.
+    pub refused: BTreeSet<String>,
     pub warnings: Vec<String>,
 }
 
@@ -35,6 +41,7 @@ pub(super) struct Rules {
     /// What they read then; `None` if nothing.
     pub read: Option<TimeRange>,
     pub reader: Option<String>,
+    pub inputs: BTreeMap<String, i64>,
 }
 
 struct Recording<'g> {
@@ -47,10 +54,22 @@ struct Recording<'g> {
 
 impl Recording<'_> {
     fn is_chosen(&self, choice: &Choice) -> bool {
-        let Choice { namespace, group, rule } = choice;
-        [(namespace, &self.key.namespace), (group, &self.key.name), (rule, &self.rule.name)]
-            .into_iter()
-            .all(|(wanted, own)| wanted.as_ref().is_none_or(|wanted| wanted == own))
+        let Choice { namespace, group, rule, metrics, .. } = choice;
+        let names =
+            [(namespace, &self.key.namespace), (group, &self.key.name), (rule, &self.rule.name)];
+        metrics.contains(&self.rule.name)
+            || names.iter().all(|(wanted, own)| wanted.as_ref().is_none_or(|it| it == *own))
+    }
+
+    /// For how long a sample of a metric affects its results. The lookback does not count, because
+    /// the next sample ends it.
+    fn reach_ms(&self, metric: &str, engine: &Engine, lookback_ms: i64) -> i64 {
+        let plan = engine.prepare(&self.rule.expr, QueryTimes::Instant(0));
+        let requests = plan.iter().flat_map(Plan::requests).filter(|request| {
+            request.matchers.iter().all(|it| it.name() != METRIC_NAME || it.matches(metric))
+        });
+        let each = requests.map(|it| 1 - it.start_ms - i64::from(it.range_ms == 0) * lookback_ms);
+        each.fold(0, i64::max)
     }
 
     /// Whether both may record one series at the same time. Then the first one wins.
@@ -128,18 +147,57 @@ pub(super) fn joined(a: TimeRange, b: TimeRange) -> TimeRange {
     TimeRange { start_ms: a.start_ms.min(b.start_ms), end_ms: a.end_ms.max(b.end_ms) }
 }
 
+fn recordings<'g>(groups: &[(&'g GroupKey, &'g Group)]) -> Vec<Recording<'g>> {
+    let mut all = Vec::new();
+    for (number, (key, group)) in groups.iter().enumerate() {
+        let rules = group.rules.iter().enumerate().filter(|(_, rule)| rule.alerting.is_none());
+        all.extend(rules.map(|(at, rule)| Recording { key, group, rule, place: (number, at) }));
+    }
+    all
+}
+
+/// The chosen metrics and those that are computed from them, each with how long a wrong result of a
+/// chosen one affects it.
+pub(super) fn affected(
+    groups: &[(&GroupKey, &Group)],
+    choice: &Choice,
+    engine: &Engine,
+    lookback_ms: i64,
+) -> BTreeMap<String, i64> {
+    let all = recordings(groups);
+    let mut reads = Vec::new();
+    for reader in &all {
+        for input in reader.inputs(&all).into_iter().map(|at| &all[at].rule.name) {
+            reads.push((&reader.rule.name, input, reader.reach_ms(input, engine, lookback_ms)));
+        }
+    }
+    reads.retain(|(reader, input, _)| reader != input);
+    let chosen = all.iter().filter(|it| it.is_chosen(choice));
+    let mut affected = BTreeMap::from_iter(chosen.map(|it| (it.rule.name.clone(), 0)));
+    // Only a circle of rules needs all rounds.
+    for _ in 0..all.len() {
+        let before = affected.clone();
+        for (reader, input, reach_ms) in &reads {
+            let Some(of_input_ms) = affected.get(*input).copied() else { continue };
+            let own_ms = affected.entry((*reader).clone()).or_insert(0);
+            *own_ms = reach_ms.saturating_add(of_input_ms).max(*own_ms);
+        }
+        if affected == before {
+            break;
+        }
+    }
+    affected
+}
+
 /// The chosen rules and all that they read, each in a later pass than its inputs.
 pub(super) fn order(
     groups: &[(&GroupKey, &Group)],
     choice: &Choice,
     times: TimeRange,
     engine: &Engine,
+    lookback_ms: i64,
 ) -> Result<Order, String> {
-    let mut all = Vec::new();
-    for (number, (key, group)) in groups.iter().enumerate() {
-        let rules = group.rules.iter().enumerate().filter(|(_, rule)| rule.alerting.is_none());
-        all.extend(rules.map(|(at, rule)| Recording { key, group, rule, place: (number, at) }));
-    }
+    let all = recordings(groups);
     let mut wanted = Vec::from_iter((0..all.len()).filter(|at| all[*at].is_chosen(choice)));
     if wanted.is_empty() {
         return Err("the tenant has no such recording rule: see `granary rules ls`".to_owned());
@@ -165,7 +223,8 @@ pub(super) fn order(
     for (pass, rules) in passes.iter().enumerate().rev() {
         let key_of = |at: usize| (pass, all[at].place.0, all[at].rule.name.clone());
         for (at, _) in rules {
-            let new = Rules { positions: Vec::new(), times, read: None, reader: None };
+            let inputs = BTreeMap::new();
+            let new = Rules { positions: Vec::new(), times, read: None, reader: None, inputs };
             let job = order.jobs.entry(key_of(*at)).or_insert(new);
             job.positions.push(all[*at].place.1);
             job.times = joined(job.times, needed[*at]);
@@ -179,6 +238,8 @@ pub(super) fn order(
             all[*at].earlier_rivals(&all).for_each(|at| needed[at] = joined(needed[at], job.times));
             for input in inputs {
                 let read = all[*at].times_read(Some(&all[*input].rule.name), job.times, engine);
+                let name = &all[*input].rule.name;
+                job.inputs.insert(name.clone(), all[*at].reach_ms(name, engine, lookback_ms));
                 readers[*input] = Some(all[*at].rule.name.clone());
                 needed[*input] = read.into_iter().fold(needed[*input], joined);
             }
@@ -191,6 +252,7 @@ pub(super) fn order(
             Some(input) => format!("it needs {}", all[*input].rule.name),
             None => "an earlier rule of that name cannot".to_owned(),
         };
+        order.refused.insert(name.clone());
         order.refusals.push(format!("{name} cannot be filled, because {why}"));
     }
     Ok(order)
@@ -230,7 +292,7 @@ mod tests {
         let groups = Vec::from_iter(groups.iter().map(|(key, group)| (key, group)));
         let choice = Choice { rule: rule.map(str::to_owned), ..Choice::default() };
         let times = TimeRange { start_ms: 100 * MINUTE_MS, end_ms: 200 * MINUTE_MS };
-        order(&groups, &choice, times, &Engine::default()).expect("a rule is chosen")
+        order(&groups, &choice, times, &Engine::default(), 300_000).expect("a rule is chosen")
     }
 
     /// The passes, and what is refused.

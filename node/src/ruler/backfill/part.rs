@@ -77,6 +77,7 @@ impl Evaluation<'_> {
     async fn outcome(&self, definition: &Definition) -> Result<Outcome, Refusal> {
         let source = TenantSource::new(self.ruler, definition, Patience::None);
         let tenant = self.reader.tenant.as_str();
+        let tombstones = self.ruler.cluster.state().tombstones(tenant, Effect::Hidden);
         let mut gaps = Gaps {
             grid: self.grid,
             evaluated: self.grid.own + 1,
@@ -85,7 +86,8 @@ impl Evaluation<'_> {
             has_exact_labels: self.part.has_exact_labels,
             is_shared: self.part.job.rules.len() + self.part.job.others.len() > 1,
             of_others: BTreeSet::new(),
-            tombstones: self.ruler.cluster.state().tombstones(tenant, Effect::Hidden),
+            // No earlier deletion covers a revision, and a later one ends the backfill.
+            tombstones: tombstones.filter(|_| self.reader.staged.is_none()),
         };
         // The series of the first time often show that nothing is missing, as in a second run.
         if !gaps.stored.is_empty() && !gaps.is_shared {
@@ -126,7 +128,7 @@ impl Evaluation<'_> {
         let mut options = QueryOptions { reach: Reach::OneOfEachPair, ..source.own_options() };
         let rules = || self.part.job.rules.iter().map(|at| &source.definition.group.rules[*at]);
         options.replica_labels.retain(|name| !rules().any(|rule| rule.labels.contains_key(name)));
-        let running = self.reader.querier.admit(options).await?;
+        let running = self.reader.admit(options).await?;
         let stored = running.stored_times(metric, self.grid.times_around()).await;
         stored.map_err(|error| Refusal::of_read(error, running.slot()))?.ok_or_else(|| {
             Refusal::Conflict(format!(
@@ -141,7 +143,7 @@ impl Evaluation<'_> {
         let usual_ms = self.ruler.usual_delay_ms();
         let offset_ms = source.definition.group.query_offset_ms;
         let interval_ms = self.grid.interval_ms;
-        let running = self.reader.querier.admit(source.own_options()).await?;
+        let running = self.reader.admit(source.own_options()).await?;
         let found = running.inspect(FINISHED, self.grid.times_around(), move |columns| {
             let mut times: Vec<TimeRange> = Vec::new();
             let lags_ms = columns.values.iter().map(|lag| (lag * 1000.0) as i64);
@@ -241,8 +243,7 @@ impl Evaluation<'_> {
         let [start_ms, end_ms] = [steps.start, steps.end - 1].map(|step| self.grid.time_ms(step));
         let times = QueryTimes::Range { start_ms, end_ms, step_ms: self.grid.interval_ms };
         let origin = self.reader.origin.clone().map(|origin| origin.of_query(&rule.query, times));
-        let running =
-            self.reader.querier.admit(QueryOptions { origin, ..source.options() }).await?;
+        let running = self.reader.admit(QueryOptions { origin, ..source.options() }).await?;
         let environment = source.environment.clone();
         let text = environment.query_for(&rule.expr);
         let slot = running.slot().clone();

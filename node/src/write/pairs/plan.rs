@@ -105,7 +105,8 @@ pub(super) fn has_counterpart(time_ms: i64, last: Option<LastSample>) -> bool {
     })
 }
 
-/// Whether the elected server has not had a series lately. A gap, as from a restart, does not count.
+/// Whether the elected server has not had a series lately. A gap, as from a restart, does not
+/// count.
 pub(super) fn is_foreign(time_ms: i64, last: Option<LastSample>) -> bool {
     last.is_none_or(|last| !(-STANDBY_KEPT_MS..=REACH_MS_MAX).contains(&(time_ms - last.time_ms)))
 }

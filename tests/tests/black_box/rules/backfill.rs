@@ -11,6 +11,8 @@ use tests::{Cluster, ClusterPlan, parts, promtool};
 
 use super::*;
 
+mod corrections;
+
 const STEP_MS: i64 = 600_000;
 const DAY_MS: i64 = 86_400_000;
 

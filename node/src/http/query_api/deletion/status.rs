@@ -1,7 +1,7 @@
 //! Shows how far a deletion has got, and what still has its samples.
 
 use cluster::ClusterState;
-use cluster::state::{DeletionPhase, SeriesDeletion};
+use cluster::state::{Correction, DeletionPhase, SeriesDeletion};
 use proto::NodeId;
 use serde_json::{Value, json};
 
@@ -19,6 +19,11 @@ pub(super) fn row_of(deletion: &SeriesDeletion, state: &ClusterState, edge: &Adm
         "created_ms": deletion.created_ms,
         "final_ms": deletion.final_ms,
         "state": deletion.phase,
+        "correction": deletion.correction.as_ref().map(|part| match part {
+            Correction::Staging(_) => "staging",
+            Correction::Replacing => "replacing",
+            _ => "withdrawing",
+        }),
         "waits_for": if is_erasing { waits_for(deletion, state, edge) } else { Vec::new() },
     })
 }

@@ -154,7 +154,7 @@ fn a_series_that_ends_between_two_runs_gets_its_marker_in_either_order() {
 fn the_first_time_suffices_if_its_series_have_all_others() {
     let rule = [recorded(&[("a=1", "v")])];
     let probe = |line| Gaps { evaluated: 1, ..gaps(&[("a=1", line)], 0) }.fill(&rule, |_, _| ());
-    assert_eq!(probe("vvvvvvvv"), Some(Counts { present: 8, ..Counts::default() }));
+    assert_eq!(probe("vvvvvvvv").map(|counts| (counts.present, counts.filled)), Some((8, 0)));
     assert_eq!(probe("vvvv.vvv"), None);
 }
 

@@ -1,0 +1,182 @@
+//! What `import --replace` and `rules backfill --replace` share: they begin a correction, upload
+//! its revision, show what would change, and finish it.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::time::Duration;
+
+use clap::{Arg, ArgAction, ArgMatches};
+use cluster::state::{REVISION_LABEL, SeriesDeletion};
+use proto::TenantName;
+use serde::Deserialize;
+use storage::StorageError;
+use storage::bucket::ClusterRecord;
+use storage::objstore::Bucket;
+
+use super::admin::{ApiResponse, Question};
+use super::cluster::is_confirmed;
+use super::grid::printable;
+use super::times::seconds;
+use super::{CliError, notation, print};
+use crate::backfill::date;
+
+const PAUSE: Duration = Duration::from_millis(500);
+/// So many pauses are enough for a backup, or for a list of the bucket.
+const PAUSES_MAX: u32 = 1_200;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+
+pub(super) fn arguments(help: &'static str) -> [Arg; 3] {
+    let switch = |arg: Arg| arg.action(ArgAction::SetTrue);
+    [
+        switch(Arg::new("replace").long("replace")).help(help),
+        switch(Arg::new("drop-unreplaced").long("drop-unreplaced"))
+            .requires("replace")
+            .help("Also delete the series and hours for which there are no new samples"),
+        switch(Arg::new("yes").long("yes")).requires("replace").help("Skip confirmation"),
+    ]
+}
+
+/// The samples that a correction replaces.
+pub(super) struct Scope<'a> {
+    pub arguments: &'a ArgMatches,
+    pub tenant: TenantName,
+    pub selectors: Vec<String>,
+    pub times: Range<i64>,
+}
+
+/// A correction whose revision is hidden until it is finished.
+#[derive(Deserialize)]
+pub(super) struct Begun {
+    pub revision: String,
+    pub began_ms: i64,
+}
+
+#[derive(Deserialize)]
+struct Difference {
+    series_before: usize,
+    series_after: usize,
+    unreplaced: usize,
+    examples: Vec<BTreeMap<String, String>>,
+}
+
+impl Begun {
+    /// The external label of its blocks.
+    pub(super) fn label(&self) -> (String, String) {
+        (REVISION_LABEL.to_owned(), self.revision.clone())
+    }
+
+    /// A cluster that is restored from an older backup would show the revision beside the old
+    /// samples, so nothing may be uploaded before this returns.
+    pub(super) async fn await_backup(
+        &self,
+        bucket: &Bucket,
+        cluster: &str,
+    ) -> Result<(), StorageError> {
+        for _ in 0..PAUSES_MAX {
+            let saved = saved_deletions(bucket, cluster).await?;
+            if saved.iter().any(|it| it.staged_revision() == Some(&self.revision)) {
+                return Ok(());
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+        Err(StorageError::Invalid("the cluster saves no backup: see `granary status`".to_owned()))
+    }
+}
+
+/// The deletions of series in a cluster's last backup.
+pub(super) async fn saved_deletions(
+    bucket: &Bucket,
+    cluster: &str,
+) -> Result<Vec<SeriesDeletion>, StorageError> {
+    let backup = ClusterRecord::Backup.read::<serde_json::Value>(bucket.store().as_ref(), cluster);
+    let saved = backup.await?.unwrap_or_default()["state"]["series_deletions"].take();
+    Ok(serde_json::from_value(saved).unwrap_or_default())
+}
+
+impl Scope<'_> {
+    fn question(&self) -> Result<Question, CliError> {
+        let question = Question::below_api(self.arguments, &["admin", "tsdb", "delete_series"])?;
+        Ok(question.with("tenant", self.tenant.as_str()).in_form().waiting(RESPONSE_TIMEOUT))
+    }
+
+    fn request(&self) -> Result<Question, CliError> {
+        let question = self.question()?.with("replace", "true");
+        let question = self.selectors.iter().fold(question, |all, it| all.with("match[]", it));
+        Ok(question
+            .with("start", &seconds(self.times.start))
+            .with("end", &seconds(self.times.end - 1)))
+    }
+
+    fn heading(&self) -> String {
+        format!(
+            "of tenant {} from {} until {}",
+            self.tenant,
+            date(self.times.start),
+            date(self.times.end)
+        )
+    }
+
+    /// For `--dry-run`.
+    pub(super) fn describe(&self) -> Result<(), CliError> {
+        let found: serde_json::Value = self.request()?.with("dry_run", "true").answer_of()?;
+        let series =
+            found["data"]["series"].as_u64().map_or("very many".into(), |it| it.to_string());
+        print(&format!("would replace {series} series {}\n", self.heading()))
+    }
+
+    pub(super) fn begin(&self) -> Result<Begun, CliError> {
+        Ok(self.request()?.answer_of::<ApiResponse<Begun>>()?.data)
+    }
+
+    /// Shows what would change, asks, and replaces the samples. `gap` says which times of the
+    /// revision are empty.
+    pub(super) fn finish(&self, begun: &Begun, gap: Option<String>) -> Result<(), CliError> {
+        let listed: serde_json::Value =
+            Question::post(self.arguments, &["bucket", "compact"])?.answer_of()?;
+        let listed_ms = listed["since_ms"].as_i64().unwrap_or(i64::MAX).to_string();
+        let step = |is_dry: bool| {
+            let question = self.question()?.with("revision", &begun.revision);
+            Ok(question.with("listed_ms", &listed_ms).with("dry_run", &is_dry.to_string()))
+        };
+        let body = insist(|| step(true)).map_err(unchanged)?;
+        let found: ApiResponse<Difference> = serde_json::from_slice(&body)
+            .map_err(|error| unchanged(format!("the node's response is invalid: {error}")))?;
+        let Difference { series_before, series_after, unreplaced, examples } = found.data;
+        eprintln!("This replaces {series_before} series {} with {series_after}.", self.heading());
+        if unreplaced > 0 {
+            eprintln!("{unreplaced} series get no new samples, such as:");
+        }
+        for labels in &examples {
+            let series = notation::series(labels.iter().map(|(name, value)| (&**name, &**value)));
+            eprintln!("  {}", printable(&series));
+        }
+        gap.iter().for_each(|gap| eprintln!("{gap}"));
+        if (unreplaced > 0 || gap.is_some()) && !self.arguments.get_flag("drop-unreplaced") {
+            return Err(unchanged("narrow the choice, or delete those too with --drop-unreplaced"));
+        }
+        if !self.arguments.get_flag("yes") && !is_confirmed()? {
+            return Err(unchanged("--yes skips the question"));
+        }
+        insist(|| step(false))?;
+        let id = printable(&begun.revision);
+        print(&format!("the samples are replaced; undo that with `granary series undo {id}`\n"))
+    }
+}
+
+/// For an error before a correction is finished.
+pub(super) fn unchanged(why: impl ToString) -> CliError {
+    CliError::Failed(format!("nothing was replaced: {}", why.to_string()))
+}
+
+/// Repeats a step while the node lists the bucket or has no leader.
+fn insist(step: impl Fn() -> Result<Question, CliError>) -> Result<Vec<u8>, CliError> {
+    let mut pauses = 0;
+    loop {
+        match step()?.exchange(RESPONSE_TIMEOUT)? {
+            (200..300, body) => return Ok(body),
+            (503, _) if pauses < PAUSES_MAX => std::thread::sleep(PAUSE),
+            (status, body) => return Err(step()?.refused(status, &body)),
+        }
+        pauses += 1;
+    }
+}

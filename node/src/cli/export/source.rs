@@ -1,0 +1,221 @@
+//! Reads the pieces of an export from a node.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::ArgMatches;
+use prost::Message;
+use proto::labels::METRIC_NAME;
+use proto::remote_read::label_matcher::Type;
+use proto::remote_read::read_request::ResponseType;
+use proto::remote_read::{LabelMatcher, Query, ReadRequest};
+use proto::{MatchOp, Matcher, TenantName};
+use reqwest::header::HeaderMap;
+use tokio::time::Instant;
+
+use super::state::Piece;
+use crate::backfill::HOUR_MS;
+use crate::cli::admin::{ApiResponse, Question};
+use crate::cli::grid::printable;
+use crate::cli::times::seconds;
+use crate::cli::{CliError, notation};
+use crate::http::query_api::remote_read::{CAVEATS_HEADER, Caveat};
+
+/// A larger response is abandoned, and its piece is divided.
+const BODY_BYTES_MAX: usize = 256 << 20;
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+/// A read that fails after this time has probably run into a timeout.
+const SLOW: Duration = Duration::from_secs(25);
+const INCOMPLETE: &str = "--allow-incomplete exports what is available";
+
+/// Why a piece was not exported.
+pub(super) enum Miss {
+    TooLarge(String),
+    /// Another attempt may succeed.
+    Passing(String),
+    Final(String),
+}
+
+pub(super) struct Read {
+    /// The frames of remote read.
+    pub body: Bytes,
+    /// What flags have allowed.
+    pub caveats: Vec<String>,
+}
+
+pub(super) struct Source<'a> {
+    arguments: &'a ArgMatches,
+    tenant: TenantName,
+    selectors: Vec<(String, Vec<Matcher>)>,
+    /// Until then, a node that cannot be reached is probably a typo.
+    has_responded: Cell<bool>,
+}
+
+impl<'a> Source<'a> {
+    pub(super) fn new(
+        arguments: &'a ArgMatches,
+        tenant: TenantName,
+        texts: Vec<String>,
+    ) -> Result<Source<'a>, CliError> {
+        let each =
+            texts.into_iter().map(|it| notation::matchers_of("--match", &it).map(|m| (it, m)));
+        let selectors = each.collect::<Result<_, _>>()?;
+        Ok(Source { arguments, tenant, selectors, has_responded: Cell::new(false) })
+    }
+
+    /// A time up to which there are no samples; `None` if there are none at all.
+    pub(super) async fn first_ms(
+        &self,
+        start_ms: i64,
+        end_ms: i64,
+    ) -> Result<Option<i64>, CliError> {
+        let mut empty_until_ms = start_ms;
+        let mut until_ms = end_ms;
+        match self.metrics(start_ms, end_ms, Some(1)).await {
+            Ok(names) if names.is_empty() => return Ok(None),
+            Err(Miss::Final(why)) => return Err(CliError::Failed(why)),
+            _ => {}
+        }
+        while until_ms - empty_until_ms > HOUR_MS {
+            let middle_ms = empty_until_ms.midpoint(until_ms);
+            match self.metrics(empty_until_ms, middle_ms, Some(1)).await {
+                Ok(names) if names.is_empty() => empty_until_ms = middle_ms,
+                _ => until_ms = middle_ms,
+            }
+        }
+        Ok(Some(empty_until_ms))
+    }
+
+    pub(super) async fn metrics(
+        &self,
+        start_ms: i64,
+        end_ms: i64,
+        limit: Option<usize>,
+    ) -> Result<Vec<String>, Miss> {
+        let mut question = self.question(&["label", METRIC_NAME, "values"])?;
+        question = question.with("start", &seconds(start_ms)).with("end", &seconds(end_ms - 1));
+        question = question.with("limit", &limit.unwrap_or(0).to_string());
+        for (text, _) in &self.selectors {
+            question = question.with("match[]", text);
+        }
+        let (_, body) = self.fetch(&question).await?;
+        let names: ApiResponse<Vec<String>> = serde_json::from_slice(&body)
+            .map_err(|error| Miss::Final(format!("--node is no granary node: {error}")))?;
+        Ok(names.data)
+    }
+
+    pub(super) async fn read(&self, piece: &Piece) -> Result<Read, Miss> {
+        let dedup = !self.arguments.get_flag("keep-replicas");
+        let question = self.question(&["read"])?.with("export", "true");
+        let question = question.with("dedup", &dedup.to_string()).with_message(self.message(piece));
+        let (headers, body) = self.fetch(&question).await?;
+        if !headers.contains_key(CAVEATS_HEADER) {
+            return Err(Miss::Final("the node runs a release that cannot export".to_owned()));
+        }
+        let mut caveats = Vec::new();
+        for value in headers.get_all(CAVEATS_HEADER).iter().filter(|value| !value.is_empty()) {
+            let (caveat, text): (Caveat, String) = serde_json::from_slice(value.as_bytes())
+                .map_err(|_| {
+                    Miss::Final(format!("the response has an unknown caveat: {value:?}"))
+                })?;
+            caveats.push(self.allow(caveat, &text)?.to_owned());
+        }
+        Ok(Read { body, caveats })
+    }
+
+    fn allow(&self, caveat: Caveat, text: &str) -> Result<&'static str, Miss> {
+        match caveat {
+            Caveat::Incomplete if self.arguments.get_flag("allow-incomplete") => {
+                Ok("the export may be incomplete, because nodes or blocks were missing")
+            }
+            Caveat::Downsampled if self.arguments.get_flag("allow-downsampled") => {
+                Ok("some times have only the mean of each downsampled window")
+            }
+            Caveat::Incomplete => Err(Miss::Passing(format!("{text}. {INCOMPLETE}"))),
+            Caveat::Downsampled => Err(Miss::Final(
+                "only downsampled data is left. Give a later --start, or --allow-downsampled for \
+                 the mean of each window"
+                    .to_owned(),
+            )),
+            Caveat::ShardsMerged => Err(Miss::Final(format!("{text}. See --keep-replicas"))),
+        }
+    }
+
+    fn message(&self, piece: &Piece) -> Bytes {
+        let metrics = piece.metrics.as_ref().map(|names| LabelMatcher {
+            r#type: Type::Re.into(),
+            name: METRIC_NAME.to_owned(),
+            value: notation::any_metric(names),
+        });
+        let queries = self.selectors.iter().map(|(_, matchers)| Query {
+            start_timestamp_ms: piece.start_ms,
+            end_timestamp_ms: piece.end_ms - 1,
+            matchers: matchers.iter().map(matcher_of).chain(metrics.clone()).collect(),
+            hints: None,
+        });
+        let request = ReadRequest {
+            queries: queries.map(|query| query.encode_to_vec().into()).collect(),
+            accepted_response_types: vec![ResponseType::StreamedXorChunks.into()],
+        };
+        let packed = snap::raw::Encoder::new().compress_vec(&request.encode_to_vec());
+        packed.expect("it is far smaller than 4 GiB").into()
+    }
+
+    fn question(&self, path: &[&str]) -> Result<Question, Miss> {
+        let question = Question::below_api(self.arguments, path);
+        let partial = self.arguments.get_flag("allow-incomplete").to_string();
+        Ok((question.map_err(|error| Miss::Final(error.to_string()))?)
+            .with("tenant", self.tenant.as_str())
+            .with("tenant_label", "false")
+            .with("count_as_read", "false")
+            .with("partial_response", &partial)
+            .waiting(RESPONSE_TIMEOUT))
+    }
+
+    async fn fetch(&self, question: &Question) -> Result<(HeaderMap, Bytes), Miss> {
+        let began = Instant::now();
+        let response = question.response().await;
+        let mut response = response.map_err(|error| match self.has_responded.get() {
+            true => Miss::Passing(error.to_string()),
+            false => Miss::Final(error.to_string()),
+        })?;
+        self.has_responded.set(true);
+        let mut body = Vec::new();
+        let broken = |error| Miss::Passing(question.unanswered(&error).to_string());
+        while let Some(part) = response.chunk().await.map_err(broken)? {
+            if body.len() + part.len() > BODY_BYTES_MAX {
+                return Err(Miss::TooLarge(format!("a response has over {BODY_BYTES_MAX} bytes")));
+            }
+            body.extend_from_slice(&part);
+        }
+        let status = response.status().as_u16();
+        if status == 200 {
+            return Ok((response.headers().clone(), body.into()));
+        }
+        let json: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
+        let text = String::from_utf8_lossy(&body);
+        let why = printable(&format!("{:.600}", json["error"].as_str().unwrap_or(text.trim())));
+        Err(match status {
+            // A policy that limits the length of queries gives 400.
+            400 | 413 | 422 => Miss::TooLarge(why),
+            503 | 504 if began.elapsed() > SLOW => Miss::TooLarge(why),
+            503 if !self.arguments.get_flag("allow-incomplete") => {
+                Miss::Passing(format!("{why}. {INCOMPLETE}"))
+            }
+            429 | 502..=504 => Miss::Passing(why),
+            _ if json.is_object() => Miss::Final(question.refused(status, &body).to_string()),
+            _ => Miss::Final(format!("{} responds with {status}: {why}", question.origin())),
+        })
+    }
+}
+
+fn matcher_of(matcher: &Matcher) -> LabelMatcher {
+    let kind = match matcher.op() {
+        MatchOp::Equal => Type::Eq,
+        MatchOp::NotEqual => Type::Neq,
+        MatchOp::Regex => Type::Re,
+        MatchOp::NotRegex => Type::Nre,
+    };
+    LabelMatcher { r#type: kind.into(), name: matcher.name().into(), value: matcher.value().into() }
+}

@@ -1,0 +1,251 @@
+//! Divides an export into pieces that fit into one query, and remembers which are done.
+
+use std::collections::BTreeSet;
+use std::fs::{self, File, TryLockError};
+use std::io::{ErrorKind, Write};
+use std::ops::{Range, RangeInclusive};
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+use crate::backfill::date;
+use crate::cli::CliError;
+
+/// After a smaller response, the next piece is twice as long.
+const GROW_BELOW_BYTES: usize = 16 << 20;
+/// A single metric is not divided further.
+const LENGTH_MS_MIN: i64 = 1_000;
+
+/// Some metrics at some times. The end is exclusive.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Piece {
+    pub start_ms: i64,
+    pub end_ms: i64,
+    /// `None` stands for all.
+    pub metrics: Option<Vec<String>>,
+    /// The labels and the time of the last sample that the receiver has acknowledged.
+    pub sent: Option<(Vec<(String, String)>, i64)>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Totals {
+    pub samples: u64,
+    pub blocks: u64,
+    /// The length of the text.
+    pub bytes: u64,
+    pub dropped_markers: u64,
+    pub dropped_histograms: u64,
+    pub has_deltas: bool,
+    /// What flags have allowed.
+    pub caveats: BTreeSet<String>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct State {
+    request: Vec<String>,
+    pub began_ms: i64,
+    times: Range<i64>,
+    /// The beginning of what is in no piece yet.
+    next_ms: i64,
+    length_ms: i64,
+    lengths_ms: RangeInclusive<i64>,
+    /// The next one is last.
+    pending: Vec<Piece>,
+    pub totals: Totals,
+    pub is_finished: bool,
+}
+
+impl State {
+    pub(super) fn new(
+        request: Vec<String>,
+        times: Range<i64>,
+        lengths_ms: RangeInclusive<i64>,
+        began_ms: i64,
+    ) -> State {
+        State {
+            request,
+            began_ms,
+            next_ms: times.start,
+            times,
+            length_ms: *lengths_ms.start(),
+            lengths_ms,
+            pending: Vec::new(),
+            totals: Totals::default(),
+            is_finished: false,
+        }
+    }
+
+    /// The same piece until it is finished or divided. Each series gets its times in order.
+    pub(super) fn next(&mut self) -> Option<Piece> {
+        if self.pending.is_empty() && self.next_ms < self.times.end {
+            let start_ms = self.next_ms;
+            self.next_ms = self.times.end.min((start_ms / self.length_ms + 1) * self.length_ms);
+            self.pending.push(Piece { start_ms, end_ms: self.next_ms, ..Piece::default() });
+        }
+        self.pending.last().cloned()
+    }
+
+    pub(super) fn piece(&mut self) -> &mut Piece {
+        self.pending.last_mut().expect("a piece is being exported")
+    }
+
+    pub(super) fn finish_piece(&mut self, bytes: usize) {
+        let was_whole = self
+            .pending
+            .pop()
+            .is_some_and(|it| it.end_ms - it.start_ms >= self.length_ms && it.metrics.is_none());
+        if was_whole && self.pending.is_empty() && bytes < GROW_BELOW_BYTES {
+            self.length_ms = (2 * self.length_ms).min(*self.lengths_ms.end());
+        }
+    }
+
+    /// Shorter pieces would repeat all labels too often, so their metrics are divided instead.
+    pub(super) fn needs_names(&mut self) -> bool {
+        let shortest_ms = *self.lengths_ms.start();
+        let piece = self.piece();
+        piece.metrics.is_none() && piece.end_ms - piece.start_ms <= shortest_ms
+    }
+
+    /// Replaces the piece by two halves, if it has any. `names` are its metrics if it needs them.
+    pub(super) fn divide(&mut self, names: Vec<String>) -> bool {
+        self.length_ms = (self.length_ms / 2).max(*self.lengths_ms.start());
+        if self.needs_names() {
+            self.piece().metrics = Some(names);
+        }
+        let mut first = self.piece().clone();
+        let later = self.piece();
+        match (&mut first.metrics, &mut later.metrics) {
+            (Some(own), Some(rest)) if own.len() > 1 => *rest = own.split_off(own.len() / 2),
+            _ if later.end_ms - later.start_ms <= LENGTH_MS_MIN => return false,
+            _ => {
+                first.end_ms = first.start_ms.midpoint(first.end_ms);
+                later.start_ms = first.end_ms;
+            }
+        }
+        self.pending.push(first);
+        true
+    }
+
+    /// From 0 to 1.
+    pub(super) fn done(&self) -> f64 {
+        let at_ms = self.pending.last().map_or(self.next_ms, |piece| piece.start_ms);
+        (at_ms - self.times.start) as f64 / (self.times.end - self.times.start) as f64
+    }
+
+    /// The result goes to stderr, because the text may have gone to stdout.
+    pub(super) fn report(&self) -> Result<(), CliError> {
+        let Totals { samples, blocks, dropped_markers, dropped_histograms, .. } = self.totals;
+        self.totals.caveats.iter().for_each(|caveat| eprintln!("warning: {caveat}"));
+        for (count, what) in
+            [(dropped_markers, "stale markers"), (dropped_histograms, "native histograms")]
+        {
+            if count > 0 {
+                eprintln!("warning: {count} {what} were left out");
+            }
+        }
+        if self.totals.has_deltas {
+            eprintln!(
+                "warning: series with __temporality__=\"delta\" have deltas: other systems need \
+                 sum_over_time for them, not rate"
+            );
+        }
+        if samples == 0 {
+            return Err(CliError::Failed("nothing was exported: see --match and --start".into()));
+        }
+        let blocks = if blocks > 0 { format!(" in {blocks} blocks") } else { String::new() };
+        eprintln!("exported {samples} samples{blocks}, up to {}", date(self.times.end));
+        Ok(())
+    }
+}
+
+/// Without a path nothing is saved.
+pub(super) struct StateFile(Option<(PathBuf, File)>);
+
+impl StateFile {
+    /// The file itself is replaced, so its lock is another one.
+    pub(super) fn lock(path: Option<PathBuf>) -> Result<StateFile, CliError> {
+        let Some(path) = path else { return Ok(StateFile(None)) };
+        let failed = |why: String| CliError::Failed(format!("{}: {why}", path.display()));
+        let lock = File::create(path.with_added_extension("lock"));
+        let lock = lock.map_err(|error| failed(format!("{error}; see --state-file")))?;
+        match lock.try_lock() {
+            Err(TryLockError::WouldBlock) => Err(failed("another export uses it".to_owned())),
+            // Some network file systems have no locks.
+            Ok(()) | Err(TryLockError::Error(_)) => Ok(StateFile(Some((path, lock)))),
+        }
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub(super) fn load(&self, request: &[String]) -> Result<Option<State>, CliError> {
+        let Some((path, _)) = &self.0 else { return Ok(None) };
+        let why = match fs::read(path).map(|bytes| serde_json::from_slice::<State>(&bytes)) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) => error.to_string(),
+            Ok(Err(error)) => format!("it is no state of an export: {error}"),
+            // An export that has written nothing may have had a typo.
+            Ok(Ok(state)) if state.totals.samples == 0 => return Ok(Some(state)),
+            // A daily job must not take the first day's export for its own.
+            Ok(Ok(state)) if state.is_finished => format!(
+                "an export up to {} has finished already: choose another target or --state-file",
+                date(state.times.end)
+            ),
+            Ok(Ok(state)) if state.request == request => return Ok(Some(state)),
+            Ok(Ok(state)) => format!(
+                "it belongs to an export with {}: repeat those, or choose another target or \
+                 --state-file",
+                state.request.join(" ")
+            ),
+        };
+        Err(CliError::Failed(format!("{}: {why}", path.display())))
+    }
+
+    pub(super) fn save(&self, state: &State) -> Result<(), CliError> {
+        let Some((path, _)) = &self.0 else { return Ok(()) };
+        let new = path.with_added_extension("new");
+        let saved = File::create(&new).and_then(|mut file| {
+            file.write_all(&serde_json::to_vec(state)?)?;
+            file.sync_all()?;
+            fs::rename(&new, path)
+        });
+        saved.map_err(|error| CliError::Failed(format!("{}: {error}", path.display())))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn each_metric_gets_each_time_once_and_in_order(
+            start_ms in 0..50_000_i64,
+            length_ms in 1..300_000_i64,
+            fits in 4_000..400_000_i64,
+        ) {
+            let names = ["a", "b", "c"].map(str::to_owned).to_vec();
+            let times = start_ms..start_ms + length_ms;
+            let mut state = State::new(Vec::new(), times.clone(), 8_000..=64_000, 0);
+            let mut reached = BTreeMap::from_iter(names.iter().map(|it| (it.clone(), start_ms)));
+            while let Some(piece) = state.next() {
+                state = serde_json::from_slice(&serde_json::to_vec(&state).unwrap()).unwrap();
+                let metrics = piece.metrics.unwrap_or(names.clone());
+                if metrics.len() as i64 * (piece.end_ms - piece.start_ms) > fits {
+                    prop_assert!(state.divide(names.clone()));
+                    continue;
+                }
+                for metric in metrics {
+                    prop_assert_eq!(reached.insert(metric, piece.end_ms), Some(piece.start_ms));
+                }
+                state.finish_piece(0);
+            }
+            prop_assert!(reached.values().all(|end_ms| *end_ms == times.end));
+        }
+    }
+}

@@ -1,0 +1,134 @@
+//! What an import leaves out or replaces, and what it says about that afterwards.
+
+use clap::ArgMatches;
+use cluster::state::Effect;
+use proto::labels::METRIC_NAME;
+use proto::tombstones::Tombstone;
+use proto::{Matcher, TenantName};
+use serde::Deserialize;
+use storage::bucket::Marker;
+use storage::import::{Sieve, Sifted};
+use storage::objstore::Bucket;
+
+use super::ClusterRules;
+use crate::backfill::{HOUR_MS, date};
+use crate::cli::correction::{Scope, saved_deletions};
+use crate::cli::times::time_ms;
+use crate::cli::{CliError, notation};
+
+const NAMES_MAX: usize = 10;
+
+/// A rule that is loaded in the cluster.
+#[derive(Deserialize)]
+pub(super) struct Recorded {
+    name: String,
+    is_alert: bool,
+    from_ms: i64,
+}
+
+impl Recorded {
+    /// The old system's results for these times would count beside the cluster's own.
+    fn tombstones(&self) -> Vec<Tombstone> {
+        let of_metric = |metric: &str| Matcher::equal(METRIC_NAME, metric);
+        let alert = Matcher::equal("alertname", &self.name);
+        let all = match self.is_alert {
+            true => {
+                ["ALERTS", "ALERTS_FOR_STATE"].map(|it| vec![of_metric(it), alert.clone()]).into()
+            }
+            false => vec![vec![of_metric(&self.name)]],
+        };
+        let name = format!("{} from {}", self.name, date(self.from_ms));
+        all.into_iter().map(|it| Tombstone::new(&name, it, self.from_ms, i64::MAX)).collect()
+    }
+}
+
+/// The sieve of a plain import.
+pub(super) async fn plain(
+    arguments: &ArgMatches,
+    bucket: &Bucket,
+    tenant: &TenantName,
+    rules: Option<&ClusterRules>,
+) -> Sieve {
+    let mut sieve = Sieve::default();
+    if !arguments.get_flag("keep-rule-results") {
+        let recorded = rules.into_iter().flat_map(|rules| &rules.recorded).flatten();
+        sieve.except = recorded.flat_map(Recorded::tombstones).collect();
+    }
+    // The backup of a lost cluster may have deletions that no longer apply.
+    let clusters = match rules.and_then(|rules| rules.cluster.clone()) {
+        Some(cluster) => vec![cluster],
+        None => Marker::all_clusters(bucket.store().as_ref()).await.into_iter().flatten().collect(),
+    };
+    if let [cluster] = &clusters[..] {
+        // The importer warns of a backup that cannot be read.
+        let saved = saved_deletions(bucket, cluster).await.unwrap_or_default();
+        let own = saved.iter().filter(|it| it.tenant == tenant.as_str() && it.has(Effect::Hidden));
+        sieve.deleted = own.flat_map(|deletion| deletion.tombstones()).collect();
+    }
+    sieve
+}
+
+/// The warnings about a plain import. Fails if a deletion hides all of it.
+pub(super) fn review(sifted: &Sifted, warn: &mut dyn FnMut(String)) -> Result<(), String> {
+    if !sifted.excepted.is_empty() {
+        let more = sifted.excepted.len().checked_sub(NAMES_MAX + 1);
+        let more = more.map(|count| format!(" and {} more", count + 1)).unwrap_or_default();
+        let names = Vec::from_iter(sifted.excepted.iter().take(NAMES_MAX).cloned()).join(", ");
+        warn(format!(
+            "the cluster's own rules have recorded these, so they were left out: {names}{more}"
+        ));
+    }
+    if sifted.deletions.is_empty() {
+        return Ok(());
+    }
+    let ids = Vec::from_iter(sifted.deletions.iter().take(NAMES_MAX).cloned()).join(", ");
+    let advice = "see `granary series ls`. To show them, import them with --replace";
+    if !sifted.has_visible {
+        return Err(format!("the deletions {ids} hide all imported samples: {advice}"));
+    }
+    warn(format!("the deletions {ids} hide some imported samples: {advice}"));
+    Ok(())
+}
+
+/// What `--replace` replaces, and the sieve that imports nothing else.
+pub(super) fn replacing<'a>(
+    arguments: &'a ArgMatches,
+    tenant: &TenantName,
+    rules: &ClusterRules,
+    now_ms: i64,
+) -> Result<(Scope<'a>, Sieve), CliError> {
+    let times = time_ms(arguments, "start")?.unwrap_or(0)..time_ms(arguments, "end")?.unwrap_or(0);
+    if times.is_empty()
+        || times.start % HOUR_MS != 0
+        || times.end % HOUR_MS != 0
+        || times.end > now_ms
+    {
+        let why =
+            "--replace replaces whole hours that have ended: give --start and --end on the hour";
+        return Err(CliError::Usage(why.to_owned()));
+    }
+    let raw_ms = rules.retention_ms[0];
+    if raw_ms > 0 && times.start < now_ms - raw_ms {
+        return Err(CliError::Failed(format!(
+            "the tenant keeps no raw samples from before {}: give a later --start",
+            date(now_ms - raw_ms)
+        )));
+    }
+    let selectors: Vec<String> =
+        arguments.get_many("match").into_iter().flatten().cloned().collect();
+    let mut sieve = Sieve::default();
+    for text in &selectors {
+        let mut matchers = notation::matchers_of("--match", text)?;
+        matchers.retain(|matcher| matcher.name() != rules.tenant_label);
+        sieve.only.push(Tombstone::new("", matchers, times.start, times.end - 1));
+    }
+    Ok((Scope { arguments, tenant: tenant.clone(), selectors, times }, sieve))
+}
+
+/// Says so if the source has nothing for the first or the last hour of a correction.
+pub(super) fn gap(scope: &Scope<'_>, times_ms: (i64, i64)) -> Option<String> {
+    let (first_ms, last_ms) = times_ms;
+    let has_gap = first_ms >= scope.times.start + HOUR_MS || last_ms < scope.times.end - HOUR_MS;
+    has_gap
+        .then(|| format!("The new samples are only from {} to {}.", date(first_ms), date(last_ms)))
+}

@@ -1,0 +1,130 @@
+//! The steps of a correction: `replace=true` begins one, and `revision` previews or finishes it.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use actix_web::HttpResponse;
+use cluster::state::{DeletionChange, SERIES_DELETION_BYTES_MAX, SeriesDeletion};
+use proto::{Labels, TenantName};
+use serde_json::json;
+use tokio::time::{sleep, timeout};
+
+use super::{Call, ID_HEADER};
+use crate::backfill::HOUR_MS;
+use crate::http::guard::caller_of;
+use crate::http::query_api::labels::LabelObject;
+use crate::http::query_api::params::{invalid, parse_filters};
+use crate::http::query_api::reply::{ApiError, found};
+use crate::read::endpoints::Reach;
+use crate::read::sources::TimeRange;
+use crate::read::{Staged, TenantScope};
+
+const EXAMPLES_MAX: usize = 10;
+const LIST_WAIT_MAX: Duration = Duration::from_secs(10);
+
+impl Call<'_> {
+    pub(super) fn check_correction(&self, times: TimeRange) -> Result<(), ApiError> {
+        let state = self.edge.cluster.state();
+        if !state.corrects_series() {
+            return Err(ApiError::conflict(
+                "some nodes run an earlier release: upgrade them first",
+            ));
+        } else if state.members.len() > 1 && !self.edge.cluster.has_bucket() {
+            return Err(ApiError::conflict("a correction needs a bucket that all nodes share"));
+        }
+        // A deletion takes whole downsampled windows, and a revision could not refill their rest.
+        if times.start_ms % HOUR_MS != 0 || (times.end_ms + 1) % HOUR_MS != 0 {
+            return Err(invalid("end", "a correction replaces whole hours that have ended"));
+        }
+        Ok(())
+    }
+
+    pub(super) async fn begin_correction(
+        &self,
+        staging: SeriesDeletion,
+    ) -> Result<HttpResponse, ApiError> {
+        if staging.bytes() > SERIES_DELETION_BYTES_MAX {
+            return Err(invalid("match[]", "there are too many matchers for one correction"));
+        }
+        let id = staging.staged_revision().unwrap_or_default().to_owned();
+        let began = json!({ "revision": id, "began_ms": staging.created_ms });
+        self.propose(DeletionChange::Request(Box::new(staging))).await?;
+        found(&began, BTreeSet::new())
+    }
+
+    /// `listed_ms` is a cluster time at which the bucket had the whole revision.
+    pub(super) async fn correct(&self) -> Result<HttpResponse, ApiError> {
+        let tenant = self.tenant()?;
+        let id = self.params.get("revision").unwrap_or_default().to_owned();
+        let listed_ms = self.params.number("listed_ms")?;
+        let listed_ms = listed_ms.ok_or_else(|| invalid("listed_ms", "it is missing"))?;
+        let bucket = self.api.parts().sources.bucket.as_ref();
+        let bucket = bucket.ok_or_else(|| ApiError::conflict("this node has no bucket"))?;
+        if bucket.list_version().0 <= listed_ms {
+            return Err(ApiError::unavailable("the bucket is being listed"));
+        }
+        let state = self.edge.cluster.state();
+        let mut own = state.series_deletions().filter(|it| it.tenant == tenant.as_str());
+        let replacing = own.find_map(|it| it.staged().filter(|replacing| replacing.id == id));
+        let replacing = replacing
+            .ok_or_else(|| ApiError::not_found(format!("there is no correction {id:?}")))?;
+        if self.params.flag("dry_run", false)? {
+            let staged = Staged::of(&state, &tenant, &id).map_err(ApiError::conflict)?;
+            return self.compare(&tenant, replacing, staged).await;
+        }
+        self.check_bucket()?;
+        let time_ms = self.now_ms()?;
+        let user = &caller_of(self.request).name;
+        let SeriesDeletion { selectors, start_ms, end_ms, .. } = replacing;
+        let selectors = json!(selectors).to_string();
+        tracing::warn!(audit = true, user, %tenant, id, selectors, start_ms, end_ms, "a correction is requested");
+        self.propose(DeletionChange::Correct { id: id.clone(), time_ms }).await?;
+        // So that the caller's next query does not warn.
+        let listed = async {
+            while bucket.list_version().0 < time_ms {
+                sleep(LIST_WAIT_MAX / 100).await;
+            }
+        };
+        timeout(LIST_WAIT_MAX, listed).await.ok();
+        Ok(HttpResponse::NoContent().insert_header((ID_HEADER, id)).finish())
+    }
+
+    /// Counts the series before and after a correction, and names those that it only deletes.
+    async fn compare(
+        &self,
+        tenant: &TenantName,
+        replacing: &SeriesDeletion,
+        staged: Staged,
+    ) -> Result<HttpResponse, ApiError> {
+        let mut before = self.series_in(tenant, replacing, None).await?;
+        let after = self.series_in(tenant, replacing, Some(staged)).await?;
+        let series = before.len();
+        before.retain(|labels| after.binary_search(labels).is_err());
+        let preview = json!({
+            "series_before": series,
+            "series_after": after.len(),
+            "unreplaced": before.len(),
+            "examples": Vec::from_iter(before.iter().take(EXAMPLES_MAX).map(LabelObject)),
+        });
+        found(&preview, BTreeSet::new())
+    }
+
+    async fn series_in(
+        &self,
+        tenant: &TenantName,
+        replacing: &SeriesDeletion,
+        staged: Option<Staged>,
+    ) -> Result<Vec<Labels>, ApiError> {
+        let querier = &self.api.querier;
+        let mut options = querier.options(TenantScope::Only([tenant.clone()].into()));
+        options.partial_response = false;
+        options.reach = Reach::Nowhere;
+        options.omits_tenant_label = querier.omits_tenant_label;
+        options.staged = staged;
+        let running = querier.admit(options).await?;
+        let texts = replacing.selectors.clone();
+        let selectors = running.parse(texts, |texts| parse_filters(&texts)).await??;
+        let times = TimeRange { start_ms: replacing.start_ms, end_ms: replacing.end_ms };
+        Ok(running.label_sets(&selectors, times).await?.items)
+    }
+}

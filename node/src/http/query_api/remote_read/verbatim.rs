@@ -1,0 +1,50 @@
+//! What `export=true` changes for `granary export`: the queries are one selection, deltas stay as
+//! they are, and a header says why the response may not have all raw samples.
+
+use actix_web::http::header::HeaderValue;
+use serde::{Deserialize, Serialize};
+
+use crate::read::Notice;
+use crate::read::export::ExportRequest;
+
+/// Each value is a JSON array of a [`Caveat`] and a text. Without caveats there is one that is empty.
+pub(crate) const CAVEATS_HEADER: &str = "x-granary-caveats";
+const TEXT_CHARS_MAX: usize = 400;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Caveat {
+    Incomplete,
+    Downsampled,
+    ShardsMerged,
+}
+
+/// A series that matches several selectors must appear once.
+pub(super) fn joined(all: Vec<ExportRequest>) -> Option<ExportRequest> {
+    let mut joined = all.into_iter().reduce(|mut joined, next| {
+        joined.selectors.extend(next.selectors);
+        joined
+    })?;
+    joined.keeps_deltas = true;
+    Some(joined)
+}
+
+pub(super) fn caveats<'n>(notices: impl Iterator<Item = &'n Notice>) -> Vec<HeaderValue> {
+    let mut values = Vec::new();
+    for notice in notices {
+        let caveat = match notice {
+            Notice::ShardsMerged { .. } => Caveat::ShardsMerged,
+            _ if notice.is_coarser() => Caveat::Downsampled,
+            _ if notice.is_missing_data() || *notice == Notice::Switching => Caveat::Incomplete,
+            _ => continue,
+        };
+        let text = notice.to_string();
+        let plain = text.chars().map(|it| if it.is_ascii_graphic() { it } else { ' ' });
+        let value = serde_json::json!([caveat, String::from_iter(plain.take(TEXT_CHARS_MAX))]);
+        values.extend(HeaderValue::try_from(value.to_string()));
+    }
+    if values.is_empty() {
+        values.push(HeaderValue::from_static(""));
+    }
+    values
+}

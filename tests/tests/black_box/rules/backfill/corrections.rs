@@ -1,0 +1,139 @@
+//! `--replace` of `granary rules backfill` and `granary import`.
+
+use super::*;
+
+const HOUR_MS: i64 = 3_600_000;
+
+fn values(cluster: &Cluster, metric: &str) -> Vec<f64> {
+    let all = stored(cluster, metric, "job");
+    assert!(all.len() <= 1, "{all:?}");
+    all.into_values().flatten().map(|(_, value)| value).collect()
+}
+
+fn wait_values(cluster: &Cluster, metric: &str, expected: &[f64]) {
+    wait_for("the values", LIMIT, || {
+        cluster.nodes[0].ask_json(&["bucket", "compact", "--now"]);
+        let found = values(cluster, metric);
+        if found == expected { Ok(()) } else { Err(format!("{found:?}")) }
+    });
+}
+
+fn undo(cluster: &Cluster, printed: &str) {
+    let id = printed.rsplit_once("series undo ").expect("it names the undo").1;
+    cluster.nodes[0].ask_json(&["series", "undo", &id[..16]]);
+}
+
+/// Replaces the second hour of `m` by these lines, each of which lacks its time.
+fn replace(
+    cluster: &Cluster,
+    start_ms: i64,
+    lines: &[&str],
+    more: &[&str],
+) -> Result<String, String> {
+    let each = (0..18).flat_map(|step| {
+        lines.iter().map(move |line| format!("{line} {}\n", seconds(start_ms + step * STEP_MS)))
+    });
+    let file = cluster.folder().join("right.txt");
+    fs::write(&file, String::from_iter(each) + "# EOF\n").expect("room for a file");
+    let file = file.display().to_string();
+    let [start, end] = [1, 2].map(|hour| seconds(start_ms + hour * HOUR_MS));
+    let flags = ["--replace", "--match=m", "--start", &start, "--end", &end];
+    run(cluster, &[&["import", "--tenant=a", &file], &flags[..], more].concat())
+}
+
+fn hours_of(values: [f64; 3]) -> Vec<f64> {
+    values.into_iter().flat_map(|value| [value; 6]).collect()
+}
+
+#[test]
+fn an_import_replaces_some_hours_and_each_correction_can_be_undone() {
+    let cluster = start("groups: [{name: g, rules: [{record: r, expr: 'vector(1)'}]}]");
+    let node = &cluster.nodes[0];
+    let start_ms = days_ago(3);
+    import(&cluster, "a", start_ms, &[(r#"m{job="x"}"#, vec![Some(9); 18])]);
+    wait_values(&cluster, "m", &hours_of([9.0; 3]));
+    let right = [r#"m{job="x"} 2"#, "other 1"];
+    for (lines, flags, expected) in [
+        (&right[..], &[][..], "--yes skips the question"),
+        (&[r#"m{job="typo"} 2"#], &["--yes"], r#"1 series get no new samples, such as: m{job="x""#),
+        (&["other 1"], &["--yes"], "the source has no samples of --match"),
+    ] {
+        let error = replace(&cluster, start_ms, lines, flags).unwrap_err();
+        assert!(error.contains(expected) && error.contains("nothing was replaced"), "{error}");
+        assert_eq!(values(&cluster, "m"), hours_of([9.0; 3]));
+    }
+
+    let first = replace(&cluster, start_ms, &right, &["--yes"]).unwrap();
+    assert_eq!(values(&cluster, "m"), hours_of([9.0, 2.0, 9.0]));
+    assert_eq!(values(&cluster, "other"), [0.0; 0]);
+    let names = query::ask(node.at.http, "/api/v1/labels", &[], &[]).unwrap().data.to_string();
+    assert!(names.contains("job") && !names.contains("revision"), "{names}");
+    let second = replace(&cluster, start_ms, &[r#"m{job="x"} 1"#], &["--yes"]).unwrap();
+    assert_eq!(values(&cluster, "m"), hours_of([9.0, 1.0, 9.0]));
+    undo(&cluster, &second);
+    assert_eq!(values(&cluster, "m"), hours_of([9.0, 2.0, 9.0]));
+    undo(&cluster, &first);
+    assert_eq!(values(&cluster, "m"), hours_of([9.0; 3]));
+
+    // A deleted range can be refilled, and a later deletion covers that too.
+    node.ask_json(&["series", "delete", "--tenant=a", "--yes", "--skip-delay", "m"]);
+    replace(&cluster, start_ms, &right, &["--yes"]).unwrap();
+    wait_values(&cluster, "m", &[2.0; 6]);
+    let file = cluster.folder().join("samples.txt");
+    fs::write(&file, format!("m 5 {}\n# EOF\n", seconds(start_ms))).unwrap();
+    let error = run(&cluster, &["import", "--tenant=a", &file.display().to_string()]).unwrap_err();
+    assert!(error.contains("hide all imported samples"), "{error}");
+    node.ask_json(&["series", "delete", "--tenant=a", "--yes", "m"]);
+    assert_eq!(values(&cluster, "m"), [0.0; 0]);
+}
+
+#[test]
+fn a_backfill_replaces_wrong_results_and_those_that_were_computed_from_them() {
+    let cluster = start(
+        "groups:
+        - name: first
+          interval: 10m
+          rules: [{record: total, expr: 'sum(last_over_time(x[10m]))'}]
+        - name: second
+          interval: 10m
+          rules: [{record: twice, expr: '2 * last_over_time(total[10m])'}]",
+    );
+    let start_ms = days_ago(3);
+    import(&cluster, "a", start_ms - HOUR_MS, &[(r#"x{site="1"}"#, vec![Some(1); 30])]);
+    let all = [start_ms, start_ms + 3 * HOUR_MS - 1];
+    backfill(&cluster, all, &["--rule=twice"]).unwrap();
+    let count = values(&cluster, "twice").len();
+    assert_eq!(values(&cluster, "twice"), [2.0; 18]);
+    import(&cluster, "a", start_ms - HOUR_MS, &[(r#"x{site="2"}"#, vec![Some(4); 30])]);
+
+    let times = [start_ms + HOUR_MS + STEP_MS, start_ms + HOUR_MS + 2 * STEP_MS];
+    let flags = ["--rule=total", "--replace", "--yes"];
+    let printed = backfill(&cluster, times, &flags).unwrap();
+    assert!(printed.contains("This replaces 2 series"), "{printed}");
+    let twice = values(&cluster, "twice");
+    // The first result of the hour may read the last one before it.
+    assert_eq!(
+        (twice.len(), twice[5], &twice[7..12], twice[12]),
+        (count, 2.0, &[10.0; 5][..], 2.0)
+    );
+    assert_eq!(values(&cluster, "total").iter().filter(|value| **value == 5.0).count(), 6);
+    undo(&cluster, &printed);
+    assert_eq!(values(&cluster, "twice"), [2.0; 18]);
+
+    let error = backfill(&cluster, [start_ms, now_ms() + 1], &flags).unwrap_err();
+    assert!(error.contains("run this again after"), "{error}");
+}
+
+#[test]
+fn an_import_leaves_out_what_a_loaded_rule_has_recorded() {
+    let cluster =
+        start("groups: [{name: g, interval: 1s, rules: [{record: r, expr: 'vector(1)'}]}]");
+    let times = [now_ms() - HOUR_MS, now_ms()].map(seconds);
+    let lines =
+        ["r", "m"].iter().flat_map(|name| times.iter().map(move |it| format!("{name} 7 {it}\n")));
+    let file = cluster.folder().join("old.txt");
+    fs::write(&file, String::from_iter(lines) + "# EOF\n").unwrap();
+    let printed = run(&cluster, &["import", "--tenant=a", &file.display().to_string()]).unwrap();
+    assert!(printed.contains("so they were left out: r from 20"), "{printed}");
+    assert!(printed.contains("with 3 samples"), "{printed}");
+}
