@@ -15,6 +15,7 @@ mod backfilling;
 mod backing_up;
 mod checking;
 mod client;
+mod correcting;
 mod deleting;
 mod disks;
 mod electing;
@@ -53,7 +54,12 @@ const FAMILIES: [&[Step]; 8] = [
         ("await erasure", 1, Run::await_erasure),
     ],
     &[("delete tenant", 4, Run::delete_tenant), ("copy blocks back", 2, Run::copy_blocks_back)],
-    &[("import", 2, Run::import), ("adopt", 4, Run::adopt), ("backfill", 3, Run::backfill)],
+    &[
+        ("import", 2, Run::import),
+        ("adopt", 4, Run::adopt),
+        ("backfill", 3, Run::backfill),
+        ("correct", 4, Run::correct),
+    ],
     &[("mistype retention", 2, Run::mistype_retention), ("expire", 1, Run::expire)],
     &[
         ("take snapshots", 1, Run::take_snapshots),
@@ -82,7 +88,8 @@ const FAMILIES: [&[Step]; 8] = [
 ];
 
 /// Steps that work on what another one has left behind. They often follow it, in any family.
-const SEQUELS: [(&str, &[&str]); 6] = [
+const SEQUELS: [(&str, &[&str]); 7] = [
+    ("correct", &["delete series", "roll back", "take over", "await erasure"]),
     ("delete series", &["take snapshots", "adopt"]),
     ("take snapshots", &["delete tenant"]),
     ("delete tenant", &["roll back", "adopt"]),

@@ -91,6 +91,7 @@ impl Run {
     pub(super) fn pending(&self) -> Vec<String> {
         let state = self.site.state();
         let pending = state.series_deletions().filter(|it| it.phase == DeletionPhase::Pending);
+        let pending = pending.filter(|it| !it.is_of_revision());
         let soon_ms = self.site.now_ms() + 2_000;
         pending.filter(|it| it.final_ms > soon_ms).flat_map(|it| it.selectors.clone()).collect()
     }
@@ -111,7 +112,7 @@ impl Run {
             }
         }
         self.note(format!("undo {selector}"));
-        self.model.deletions.retain(|deletion| deletion.selector != selector);
+        self.model.undo(selector);
         self.wait_for_backup().map(|()| true)
     }
 

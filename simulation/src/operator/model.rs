@@ -133,6 +133,8 @@ pub struct Model {
     /// The samples of deleted tenants. Copies of their blocks may turn up again.
     pub buried: BTreeMap<Sample, Fate>,
     pub deletions: Vec<Deletion>,
+    /// By the selector of a correction, the deletion that its undo brings.
+    pub revisions: BTreeMap<String, Deletion>,
     pub adoption: Adoption,
     /// By tenant and name. `false` for a removed one, which old disks may bring back.
     pub rule_groups: BTreeMap<(String, String), bool>,
@@ -151,6 +153,18 @@ impl Model {
 
     pub fn is_deleted(&self, sample: &Sample) -> bool {
         self.deletions.iter().any(|deletion| deletion.covers(sample))
+    }
+
+    /// Deletes the `old` samples, and shows those that were `hidden`.
+    pub fn correct(&mut self, old: Deletion, hidden: Deletion) {
+        self.deletions.retain(|deletion| deletion.selector != hidden.selector);
+        self.revisions.insert(old.selector.clone(), hidden);
+        self.deletions.push(old);
+    }
+
+    pub fn undo(&mut self, selector: &str) {
+        self.deletions.retain(|deletion| deletion.selector != selector);
+        self.deletions.extend(self.revisions.remove(selector));
     }
 
     /// Gives all samples with one fate another one.

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 23] = [
+pub const BUGS: [Bug; 24] = [
     bug(
         "G87",
         "rollback-goes-unnoticed",
@@ -163,5 +163,12 @@ pub const BUGS: [Bug; 23] = [
         "a node that cannot read the agreed list trusts its own",
         &["I37"],
         "on an old copy of the bucket its responses lack history",
+    ),
+    bug(
+        "G148",
+        "undo-keeps-the-revision",
+        "the undo of a correction only brings the old samples back",
+        &["I41"],
+        "the new samples show beside them",
     ),
 ];
