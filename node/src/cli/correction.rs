@@ -3,27 +3,36 @@
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches};
 use cluster::state::{REVISION_LABEL, SeriesDeletion};
-use proto::TenantName;
+use journal::files::OsFiles;
+use proto::{Labels, STALE_NAN_BITS, TenantName};
 use serde::Deserialize;
-use storage::StorageError;
 use storage::bucket::ClusterRecord;
+use storage::import::{Importer, Progress, Target};
 use storage::objstore::Bucket;
+use storage::{Chunk, StorageError, chunk};
 
 use super::admin::{ApiResponse, Question};
+use super::bucket::open_bucket;
 use super::cluster::is_confirmed;
 use super::grid::printable;
+use super::import::Scratch;
 use super::times::seconds;
 use super::{CliError, notation, print};
-use crate::backfill::date;
+use crate::backfill::{HOUR_MS, date};
 
 const PAUSE: Duration = Duration::from_millis(500);
 /// So many pauses are enough for a backup, or for a list of the bucket.
 const PAUSES_MAX: u32 = 1_200;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// By day, so that no block is too long for compaction.
+type Markers = BTreeMap<i64, BTreeMap<Labels, Vec<Chunk>>>;
 
 pub(super) fn arguments(help: &'static str) -> [Arg; 3] {
     let switch = |arg: Arg| arg.action(ArgAction::SetTrue);
@@ -128,17 +137,73 @@ impl Scope<'_> {
         Ok(self.request()?.answer_of::<ApiResponse<Begun>>()?.data)
     }
 
+    /// Returns the time from which a list has all that was uploaded.
+    fn request_list(&self) -> Result<i64, CliError> {
+        let question = Question::post(self.arguments, &["bucket", "compact"])?;
+        let listed: serde_json::Value = question.answer_of().map_err(unchanged)?;
+        listed["since_ms"].as_i64().ok_or_else(|| unchanged("the node has no lease"))
+    }
+
+    fn step(&self, begun: &Begun, listed_ms: i64, is_dry: bool) -> Result<Question, CliError> {
+        let question = self.question()?.with("revision", &begun.revision);
+        Ok(question.with("listed_ms", &listed_ms.to_string()).with("dry_run", &is_dry.to_string()))
+    }
+
+    /// The series that would otherwise lose their end.
+    fn lacking_markers(&self, begun: &Begun, listed_ms: i64) -> Result<Markers, CliError> {
+        let mut markers = Markers::new();
+        for start_ms in self.times.clone().step_by(HOUR_MS as usize) {
+            let body = insist(|| {
+                let question = self.step(begun, listed_ms, true)?.with("start", &seconds(start_ms));
+                Ok(question.with("end", &seconds(start_ms + HOUR_MS - 1)))
+            })?;
+            let found: ApiResponse<Vec<(BTreeMap<String, String>, Vec<i64>)>> =
+                serde_json::from_slice(&body).map_err(|it| CliError::Failed(it.to_string()))?;
+            for (pairs, times_ms) in found.data {
+                let labels =
+                    Labels::from_pairs(pairs).map_err(|it| CliError::Failed(it.to_string()))?;
+                let marker = f64::from_bits(STALE_NAN_BITS);
+                let chunk = chunk::encode(times_ms.into_iter().map(|time_ms| (time_ms, marker)));
+                let day = markers.entry(start_ms / (24 * HOUR_MS)).or_default();
+                day.entry(labels).or_default().extend(chunk.ok().flatten());
+            }
+        }
+        Ok(markers)
+    }
+
+    fn store(&self, markers: Markers, target: Target, now_ms: fn() -> i64) -> Result<(), CliError> {
+        let (bucket, runtime) = open_bucket(self.arguments)?;
+        let parent = self.arguments.get_one::<PathBuf>("tmp-dir").cloned();
+        let stored = runtime.block_on(async {
+            let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms())?;
+            let tell = &mut |_: Progress<'_>| ();
+            let mut importer =
+                Importer::open(&bucket, Arc::new(OsFiles), target, now_ms, tell).await?;
+            for series in markers.into_values() {
+                importer.series(series, scratch.path()).await?;
+            }
+            Ok::<_, StorageError>(())
+        });
+        stored.map_err(|error| CliError::Failed(error.to_string()))
+    }
+
     /// Shows what would change, asks, and replaces the samples. `gap` says which times of the
     /// revision are empty.
-    pub(super) fn finish(&self, begun: &Begun, gap: Option<String>) -> Result<(), CliError> {
-        let listed: serde_json::Value =
-            Question::post(self.arguments, &["bucket", "compact"])?.answer_of()?;
-        let listed_ms = listed["since_ms"].as_i64().unwrap_or(i64::MAX).to_string();
-        let step = |is_dry: bool| {
-            let question = self.question()?.with("revision", &begun.revision);
-            Ok(question.with("listed_ms", &listed_ms).with("dry_run", &is_dry.to_string()))
-        };
-        let body = insist(|| step(true)).map_err(unchanged)?;
+    pub(super) fn finish(
+        &self,
+        begun: &Begun,
+        gap: Option<String>,
+        target: Target,
+        now_ms: fn() -> i64,
+    ) -> Result<(), CliError> {
+        let mut listed_ms = self.request_list()?;
+        let markers = self.lacking_markers(begun, listed_ms).map_err(unchanged)?;
+        if !markers.is_empty() {
+            let target = Target { labels: [begun.label()].into(), ..target };
+            self.store(markers, target, now_ms).map_err(unchanged)?;
+            listed_ms = self.request_list()?;
+        }
+        let body = insist(|| self.step(begun, listed_ms, true)).map_err(unchanged)?;
         let found: ApiResponse<Difference> = serde_json::from_slice(&body)
             .map_err(|error| unchanged(format!("the node's response is invalid: {error}")))?;
         let Difference { series_before, series_after, unreplaced, examples } = found.data;
@@ -157,7 +222,7 @@ impl Scope<'_> {
         if !self.arguments.get_flag("yes") && !is_confirmed()? {
             return Err(unchanged("--yes skips the question"));
         }
-        insist(|| step(false))?;
+        insist(|| self.step(begun, listed_ms, false))?;
         let id = printable(&begun.revision);
         print(&format!("the samples are replaced; undo that with `granary series undo {id}`\n"))
     }

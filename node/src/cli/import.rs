@@ -184,7 +184,9 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let (bucket, runtime) = open_bucket(arguments)?;
     let mut sources = Vec::new();
     for (tenant, source) in sources::of(arguments, &runtime, now_ms())? {
-        sources.push((ask_node(arguments, &tenant)?, tenant, source));
+        let mut rules = ask_node(arguments, &tenant)?;
+        rules.iter_mut().for_each(|rules| sieving::find_earlier(arguments, &tenant, rules));
+        sources.push((rules, tenant, source));
     }
     let (rules, tenant, _) = &sources[0];
     let mut target = target(arguments, tenant.clone(), rules.as_ref())?;
@@ -211,7 +213,8 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
             begun.await_backup(&bucket, cluster).await?;
         }
         let tell = &mut |progress: Progress<'_>| report.borrow_mut().tell(progress);
-        let mut importer = Importer::open(&bucket, Arc::new(OsFiles), target, now_ms, tell).await?;
+        let mut importer =
+            Importer::open(&bucket, Arc::new(OsFiles), target.clone(), now_ms, tell).await?;
         if is_dry {
             importer.make_dry();
         }
@@ -258,7 +261,8 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     match (scope, begun) {
         (Some(scope), Some(begun)) => {
             let why = "the source has no samples of --match between --start and --end";
-            scope.finish(&begun, sieving::gap(scope, times_ms.ok_or_else(|| unchanged(why))?))
+            let gap = sieving::gap(scope, times_ms.ok_or_else(|| unchanged(why))?);
+            scope.finish(&begun, gap, target, now_ms)
         }
         (scope, _) => scope.map_or(Ok(()), Scope::describe),
     }

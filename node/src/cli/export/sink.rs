@@ -51,6 +51,11 @@ impl Target {
             (Some("remote-write"), _) | (None, true) => {
                 (Target::Receiver(url_of("TARGET", text)?), Vec::new())
             }
+            (None, false) if text.contains(':') && text.contains("/api/") => {
+                return Err(CliError::Usage(format!(
+                    "begin a URL with http:// or https://: {text:?}"
+                )));
+            }
             (Some("openmetrics"), false) if !text.is_empty() => {
                 (Target::Text((text != "-").then(|| text.into())), OF_REMOTE_WRITE.to_vec())
             }

@@ -12,11 +12,16 @@ use storage::objstore::Bucket;
 
 use super::ClusterRules;
 use crate::backfill::{HOUR_MS, date};
+use crate::cli::admin::Question;
 use crate::cli::correction::{Scope, saved_deletions};
-use crate::cli::times::time_ms;
+use crate::cli::times::{seconds, time_ms};
 use crate::cli::{CliError, notation};
 
 const NAMES_MAX: usize = 10;
+/// Results are looked for this long before their group was created, in such steps.
+const EARLIER_MS: i64 = 24 * HOUR_MS;
+const STEP_MS: i64 = 10_000;
+const PAUSE_MS_MAX: i64 = 5 * 60_000;
 
 /// A rule that is loaded in the cluster.
 #[derive(Deserialize)]
@@ -24,6 +29,9 @@ pub(super) struct Recorded {
     name: String,
     is_alert: bool,
     from_ms: i64,
+    /// Earlier times that have results, as from a backfill or from a group that was moved.
+    #[serde(skip)]
+    earlier_ms: Vec<(i64, i64)>,
 }
 
 impl Recorded {
@@ -31,14 +39,57 @@ impl Recorded {
     fn tombstones(&self) -> Vec<Tombstone> {
         let of_metric = |metric: &str| Matcher::equal(METRIC_NAME, metric);
         let alert = Matcher::equal("alertname", &self.name);
-        let all = match self.is_alert {
+        let all: Vec<Vec<Matcher>> = match self.is_alert {
             true => {
                 ["ALERTS", "ALERTS_FOR_STATE"].map(|it| vec![of_metric(it), alert.clone()]).into()
             }
             false => vec![vec![of_metric(&self.name)]],
         };
-        let name = format!("{} from {}", self.name, date(self.from_ms));
-        all.into_iter().map(|it| Tombstone::new(&name, it, self.from_ms, i64::MAX)).collect()
+        let times = self.earlier_ms.iter().copied().chain([(self.from_ms, i64::MAX)]);
+        let each = times.flat_map(|times| all.iter().map(move |matchers| (matchers, times)));
+        each.map(|(it, times)| Tombstone::new(&self.name, it.clone(), times.0, times.1)).collect()
+    }
+
+    fn find_earlier(
+        &mut self,
+        arguments: &ArgMatches,
+        tenant: &TenantName,
+    ) -> Result<(), CliError> {
+        let selector = notation::selector(&[Matcher::equal(METRIC_NAME, &self.name)]);
+        let question = Question::below_api(arguments, &["query_range"])?
+            .with("query", &format!("group(present_over_time({selector}[{STEP_MS}ms]))"))
+            .with("tenant", tenant.as_str())
+            .with("start", &seconds(self.from_ms - EARLIER_MS))
+            .with("end", &seconds(self.from_ms))
+            .with("step", &seconds(STEP_MS))
+            .with("partial_response", "false")
+            .with("count_as_read", "false");
+        let found: serde_json::Value = question.in_form().answer_of()?;
+        let points = found["data"]["result"][0]["values"].as_array().into_iter().flatten();
+        self.earlier_ms =
+            runs(points.filter_map(|it| Some((it[0].as_f64()? * 1e3).round() as i64)));
+        Ok(())
+    }
+}
+
+/// The times that steps with these ends cover, without the pauses between slow evaluations.
+fn runs(ends_ms: impl Iterator<Item = i64>) -> Vec<(i64, i64)> {
+    let mut runs: Vec<(i64, i64)> = Vec::new();
+    for end_ms in ends_ms {
+        let joined = runs.pop_if(|(_, last_ms)| end_ms - *last_ms <= PAUSE_MS_MAX);
+        runs.push((joined.map_or(end_ms - STEP_MS + 1, |(start_ms, _)| start_ms), end_ms));
+    }
+    runs
+}
+
+/// Asks the node which results its recording rules have from before their groups were created.
+pub(super) fn find_earlier(arguments: &ArgMatches, tenant: &TenantName, rules: &mut ClusterRules) {
+    if arguments.get_flag("keep-rule-results") || arguments.get_flag("replace") {
+        return;
+    }
+    let mut all = rules.recorded.iter_mut().flatten().filter(|rule| !rule.is_alert);
+    if let Err(error) = all.try_for_each(|rule| rule.find_earlier(arguments, tenant)) {
+        eprintln!("warning: results of a backfill may count twice after this import: {error}");
     }
 }
 
@@ -75,7 +126,8 @@ pub(super) fn review(sifted: &Sifted, warn: &mut dyn FnMut(String)) -> Result<()
         let more = more.map(|count| format!(" and {} more", count + 1)).unwrap_or_default();
         let names = Vec::from_iter(sifted.excepted.iter().take(NAMES_MAX).cloned()).join(", ");
         warn(format!(
-            "the cluster's own rules have recorded these, so they were left out: {names}{more}"
+            "the times for which loaded rules have results were left out of {names}{more}; see \
+             --keep-rule-results"
         ));
     }
     if sifted.deletions.is_empty() {
@@ -131,4 +183,15 @@ pub(super) fn gap(scope: &Scope<'_>, times_ms: (i64, i64)) -> Option<String> {
     let has_gap = first_ms >= scope.times.start + HOUR_MS || last_ms < scope.times.end - HOUR_MS;
     has_gap
         .then(|| format!("The new samples are only from {} to {}.", date(first_ms), date(last_ms)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn results_that_are_minutes_apart_cover_the_time_between_them() {
+        let found = runs([20_000, 30_000, 330_000, 700_000].into_iter());
+        assert_eq!(found, [(10_001, 330_000), (690_001, 700_000)]);
+    }
 }

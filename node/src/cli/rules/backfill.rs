@@ -145,7 +145,8 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
             begun.await_backup(&bucket, id).await?;
         }
         let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms())?;
-        let importer = Importer::open(&bucket, Arc::new(OsFiles), target, now_ms, tell).await?;
+        let importer =
+            Importer::open(&bucket, Arc::new(OsFiles), target.clone(), now_ms, tell).await?;
         Ok::<_, StorageError>((importer, scratch))
     });
     let (importer, scratch) = opened.map_err(|error| CliError::Failed(error.to_string()))?;
@@ -165,7 +166,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let lacking = lacking.count();
     if let (Some(scope), Some(begun)) = (scope, begun) {
         let gap = (lacking > 0).then(|| "Some rules have failed at some times.".to_owned());
-        scope.finish(&begun, gap)?;
+        scope.finish(&begun, gap, target, now_ms)?;
     }
     outcome(refusals.len() + lacking)
 }
@@ -203,7 +204,8 @@ fn backfill_of(arguments: &ArgMatches) -> Result<Backfill, CliError> {
     time_ms(arguments, "start").and(time_ms(arguments, "end"))?;
     Ok(Backfill {
         parameters,
-        has_exact_labels: arguments.get_flag("exact-labels"),
+        // A correction deletes the series with other labels.
+        has_exact_labels: arguments.get_flag("exact-labels") || arguments.get_flag("replace"),
         allows_missing: arguments.get_flag("allow-missing-data"),
         revision: None,
     })

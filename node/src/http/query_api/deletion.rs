@@ -26,6 +26,7 @@ use crate::server::endpoints::DELETION_PATHS;
 use crate::tenants::users::Tenants;
 
 mod correction;
+mod markers;
 mod preview;
 mod status;
 mod times;
@@ -58,7 +59,7 @@ type Edge = web::Data<AdminEdge>;
 async fn delete(request: HttpRequest, body: Form, api: Api, edge: Edge) -> HttpResponse {
     let outcome = async {
         if Params::of(&request, &body).is_ok_and(|params| params.get("revision").is_some()) {
-            let names = ["revision", "listed_ms", "dry_run"];
+            let names = ["revision", "listed_ms", "dry_run", "start", "end"];
             return Call::of(&request, &body, &api, &edge, &names)?.correct().await;
         }
         let names = ["match[]", "start", "end", "dry_run", "skip_delay", "tenant_label", "replace"];
@@ -233,7 +234,7 @@ impl<'a> Call<'a> {
             return Err(invalid("match[]", "there are too many matchers for one deletion"));
         }
         if is_replaced {
-            self.check_correction(times)?;
+            self.check_correction(&selectors, times)?;
         }
         if is_dry_run {
             let state = self.edge.cluster.state();

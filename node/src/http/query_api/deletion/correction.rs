@@ -16,14 +16,19 @@ use crate::http::query_api::labels::LabelObject;
 use crate::http::query_api::params::{invalid, parse_filters};
 use crate::http::query_api::reply::{ApiError, found};
 use crate::read::endpoints::Reach;
+use crate::read::names::Selectors;
 use crate::read::sources::TimeRange;
-use crate::read::{Staged, TenantScope};
+use crate::read::{RunningQuery, Staged, TenantScope};
 
 const EXAMPLES_MAX: usize = 10;
 const LIST_WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl Call<'_> {
-    pub(super) fn check_correction(&self, times: TimeRange) -> Result<(), ApiError> {
+    pub(super) fn check_correction(
+        &self,
+        selectors: &Selectors,
+        times: TimeRange,
+    ) -> Result<(), ApiError> {
         let state = self.edge.cluster.state();
         if !state.corrects_series() {
             return Err(ApiError::conflict(
@@ -31,6 +36,12 @@ impl Call<'_> {
             ));
         } else if state.members.len() > 1 && !self.edge.cluster.has_bucket() {
             return Err(ApiError::conflict("a correction needs a bucket that all nodes share"));
+        }
+        let replica_labels = &self.api.parts().settings.replica_labels;
+        if selectors.iter().flatten().any(|it| replica_labels.iter().any(|name| name == it.name()))
+        {
+            let why = "queries could still choose the other server: leave the replica label out";
+            return Err(invalid("match[]", why));
         }
         // A deletion takes whole downsampled windows, and a revision could not refill their rest.
         if times.start_ms % HOUR_MS != 0 || (times.end_ms + 1) % HOUR_MS != 0 {
@@ -70,7 +81,11 @@ impl Call<'_> {
             .ok_or_else(|| ApiError::not_found(format!("there is no correction {id:?}")))?;
         if self.params.flag("dry_run", false)? {
             let staged = Staged::of(&state, &tenant, &id).map_err(ApiError::conflict)?;
-            return self.compare(&tenant, replacing, staged).await;
+            let Some(start_ms) = self.params.time("start")? else {
+                return self.compare(&tenant, replacing, staged).await;
+            };
+            let times = TimeRange { start_ms, end_ms: self.params.required_time("end")? };
+            return self.markers(&tenant, replacing, staged, times).await;
         }
         self.check_bucket()?;
         let time_ms = self.now_ms()?;
@@ -115,6 +130,18 @@ impl Call<'_> {
         replacing: &SeriesDeletion,
         staged: Option<Staged>,
     ) -> Result<Vec<Labels>, ApiError> {
+        let (running, selectors) = self.read_of(tenant, replacing, staged).await?;
+        let times = TimeRange { start_ms: replacing.start_ms, end_ms: replacing.end_ms };
+        Ok(running.label_sets(&selectors, times).await?.items)
+    }
+
+    /// A read of the series of a correction, as they are or as they will be.
+    pub(super) async fn read_of(
+        &self,
+        tenant: &TenantName,
+        replacing: &SeriesDeletion,
+        staged: Option<Staged>,
+    ) -> Result<(RunningQuery<'_>, Selectors), ApiError> {
         let querier = &self.api.querier;
         let mut options = querier.options(TenantScope::Only([tenant.clone()].into()));
         options.partial_response = false;
@@ -124,7 +151,6 @@ impl Call<'_> {
         let running = querier.admit(options).await?;
         let texts = replacing.selectors.clone();
         let selectors = running.parse(texts, |texts| parse_filters(&texts)).await??;
-        let times = TimeRange { start_ms: replacing.start_ms, end_ms: replacing.end_ms };
-        Ok(running.label_sets(&selectors, times).await?.items)
+        Ok((running, selectors))
     }
 }

@@ -125,15 +125,37 @@ fn a_backfill_replaces_wrong_results_and_those_that_were_computed_from_them() {
 }
 
 #[test]
+fn a_series_that_has_ended_stays_ended() {
+    let cluster = start("groups: [{name: g, rules: [{record: r, expr: 'vector(1)'}]}]");
+    let node = &cluster.nodes[0];
+    let hour_ms = (now_ms() / HOUR_MS - 2) * HOUR_MS;
+    let marker = f64::from_bits(proto::STALE_NAN_BITS);
+    let series = [
+        ("ended", vec![(hour_ms - 10_000, 1.0), (hour_ms + 5_000, marker)]),
+        ("x", vec![(hour_ms, 1.0)]),
+    ];
+    let series =
+        series.map(|(job, all)| (tests::write::labels(&[("__name__", "m"), ("job", job)]), all));
+    assert!(tests::write::write(node.at.write, Some("a"), &series).unwrap().is_success());
+    replace(&cluster, hour_ms - HOUR_MS, &[r#"m{job="x"} 2"#], &["--yes"]).unwrap();
+    let shown = query::instant(node.at.http, "m", Some(hour_ms + 60_000)).unwrap();
+    assert_eq!(shown.by_label("job"), [("x".to_owned(), "2".to_owned())].into());
+}
+
+#[test]
 fn an_import_leaves_out_what_a_loaded_rule_has_recorded() {
     let cluster =
         start("groups: [{name: g, interval: 1s, rules: [{record: r, expr: 'vector(1)'}]}]");
-    let times = [now_ms() - HOUR_MS, now_ms()].map(seconds);
+    let earlier_ms = now_ms() - HOUR_MS;
+    import(&cluster, "a", earlier_ms - 60_000, &[("r", vec![Some(1)])]);
+    import(&cluster, "a", earlier_ms + 60_000, &[("r", vec![Some(1)])]);
+    cluster.nodes[0].ask_json(&["bucket", "compact", "--now"]);
+    let times = [earlier_ms - HOUR_MS, earlier_ms, now_ms()].map(seconds);
     let lines =
         ["r", "m"].iter().flat_map(|name| times.iter().map(move |it| format!("{name} 7 {it}\n")));
     let file = cluster.folder().join("old.txt");
     fs::write(&file, String::from_iter(lines) + "# EOF\n").unwrap();
     let printed = run(&cluster, &["import", "--tenant=a", &file.display().to_string()]).unwrap();
-    assert!(printed.contains("so they were left out: r from 20"), "{printed}");
-    assert!(printed.contains("with 3 samples"), "{printed}");
+    assert!(printed.contains("were left out of r;"), "{printed}");
+    assert!(printed.contains("with 4 samples"), "{printed}");
 }
