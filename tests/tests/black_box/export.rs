@@ -99,8 +99,19 @@ fn import_and_compare(cluster: &Cluster, source: &Path, selector: &str, end_ms: 
     assert_ne!(expected, Value::Array(Vec::new()));
     wait_for("the same samples", LIMIT, || {
         let found = result(node.at.http, "copy", ALL, end_ms);
-        if found == expected { Ok(()) } else { Err(format!("{:.300}", found.to_string())) }
+        if found == expected {
+            Ok(())
+        } else {
+            Err([&found, &expected].map(outline).join(", not "))
+        }
     });
+}
+
+/// The labels of each series, and the number of its floats.
+fn outline(result: &Value) -> String {
+    let all = result.as_array().expect("series").iter();
+    all.map(|it| format!("{} {}; ", it["metric"], it["values"].as_array().map_or(0, Vec::len)))
+        .collect()
 }
 
 #[test]
