@@ -42,9 +42,10 @@ fn labels(metric: &str, name: &str, value: &str) -> Labels {
 fn fill(node: &Node, end_ms: i64) {
     let times = || (0..STEPS).rev().map(move |age| end_ms - age * STEP_MS);
     let mut request = RequestWriter::default();
-    for server in [0, 1] {
-        let samples = Vec::from_iter(times().map(|ms| (ms - 7 * server, (ms / 1_000) as f64)));
-        request.series(&labels("pair_total", "prometheus_replica", &server.to_string()), &samples);
+    // Server 0 is both the first and the earlier one, so that reads of any range follow it.
+    for (server, early_ms) in [("0", 7), ("1", 0)] {
+        let samples = Vec::from_iter(times().map(|ms| (ms - early_ms, (ms / 1_000) as f64)));
+        request.series(&labels("pair_total", "prometheus_replica", server), &samples);
     }
     let odd = [0.1 + 0.2, 1e300, f64::INFINITY, f64::NEG_INFINITY, f64::NAN, -5e-324];
     let samples = Vec::from_iter(times().zip(odd.into_iter().cycle()));
