@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::read::Notice;
 use crate::read::export::ExportRequest;
 
-/// Each value is a JSON array of a [`Caveat`] and a text. Without caveats there is one that is empty.
+/// Each value is a JSON array of a [`Caveat`] and a text. Without caveats, one value is empty.
 pub(crate) const CAVEATS_HEADER: &str = "x-granary-caveats";
 const TEXT_CHARS_MAX: usize = 400;
 
