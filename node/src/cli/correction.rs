@@ -31,6 +31,7 @@ const PAUSE: Duration = Duration::from_millis(500);
 const PAUSES_MAX: u32 = 1_200;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
+type LabelPairs = BTreeMap<String, String>;
 /// By day, so that no block is too long for compaction.
 type Markers = BTreeMap<i64, BTreeMap<Labels, Vec<Chunk>>>;
 
@@ -65,7 +66,7 @@ struct Difference {
     series_before: usize,
     series_after: usize,
     unreplaced: usize,
-    examples: Vec<BTreeMap<String, String>>,
+    examples: Vec<LabelPairs>,
 }
 
 impl Begun {
@@ -157,7 +158,7 @@ impl Scope<'_> {
                 let question = self.step(begun, listed_ms, true)?.with("start", &seconds(start_ms));
                 Ok(question.with("end", &seconds(start_ms + HOUR_MS - 1)))
             })?;
-            let found: ApiResponse<Vec<(BTreeMap<String, String>, Vec<i64>)>> =
+            let found: ApiResponse<Vec<(LabelPairs, Vec<i64>)>> =
                 serde_json::from_slice(&body).map_err(|it| CliError::Failed(it.to_string()))?;
             for (pairs, times_ms) in found.data {
                 let labels =
