@@ -71,6 +71,9 @@ pub(crate) struct Job {
     /// The recorded metrics that it reads, and how far back.
     #[serde(default)]
     pub inputs: BTreeMap<String, i64>,
+    /// Whether a correction deletes its earlier results.
+    #[serde(default)]
+    pub is_replaced: bool,
     /// The times of its first and last result.
     pub first_ms: i64,
     pub last_ms: i64,

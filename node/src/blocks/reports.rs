@@ -19,6 +19,11 @@ pub(super) fn deletions_of_series(state: &ClusterState) -> impl Iterator<Item = 
         let (id, tenant) = (&deletion.id, &deletion.tenant);
         let what = format!("the series of the deletion {id} of tenant {tenant}");
         match deletion.phase {
+            DeletionPhase::Pending if deletion.is_of_revision() => Some(format!(
+                "the new samples of a correction of tenant {tenant} that was abandoned or undone \
+                 ({id}), at {}",
+                time(deletion.final_ms)
+            )),
             DeletionPhase::Pending => Some(format!(
                 "{what}, at {}; `granary series undo {id}` keeps them",
                 time(deletion.final_ms)

@@ -26,6 +26,7 @@ use super::times::seconds;
 use super::{CliError, notation, print};
 use crate::backfill::{HOUR_MS, date};
 
+const EXAMPLES_MAX: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
 /// So many pauses are enough for a backup, or for a list of the bucket.
 const PAUSES_MAX: u32 = 1_200;
@@ -41,7 +42,7 @@ pub(super) fn arguments(help: &'static str) -> [Arg; 3] {
         switch(Arg::new("replace").long("replace")).help(help),
         switch(Arg::new("drop-unreplaced").long("drop-unreplaced"))
             .requires("replace")
-            .help("Also delete the series and hours for which there are no new samples"),
+            .help("Also delete the samples for which there are no new ones"),
         switch(Arg::new("yes").long("yes")).requires("replace").help("Skip confirmation"),
     ]
 }
@@ -65,8 +66,21 @@ pub(super) struct Begun {
 struct Difference {
     series_before: usize,
     series_after: usize,
-    unreplaced: usize,
-    examples: Vec<LabelPairs>,
+}
+
+/// What a node has found in one hour.
+#[derive(Deserialize)]
+struct Reviewed {
+    markers: Vec<(LabelPairs, Vec<i64>)>,
+    holes: Vec<(LabelPairs, i64)>,
+}
+
+#[derive(Default)]
+struct Review {
+    /// The stale markers that the revision lacks.
+    markers: Markers,
+    /// The series that lose samples without a replacement, and the first such time.
+    holes: BTreeMap<LabelPairs, i64>,
 }
 
 impl Begun {
@@ -150,26 +164,28 @@ impl Scope<'_> {
         Ok(question.with("listed_ms", &listed_ms.to_string()).with("dry_run", &is_dry.to_string()))
     }
 
-    /// The series that would otherwise lose their end.
-    fn lacking_markers(&self, begun: &Begun, listed_ms: i64) -> Result<Markers, CliError> {
-        let mut markers = Markers::new();
+    fn review(&self, begun: &Begun, listed_ms: i64) -> Result<Review, CliError> {
+        let mut review = Review::default();
         for start_ms in self.times.clone().step_by(HOUR_MS as usize) {
             let body = insist(|| {
                 let question = self.step(begun, listed_ms, true)?.with("start", &seconds(start_ms));
                 Ok(question.with("end", &seconds(start_ms + HOUR_MS - 1)))
             })?;
-            let found: ApiResponse<Vec<(LabelPairs, Vec<i64>)>> =
+            let found: ApiResponse<Reviewed> =
                 serde_json::from_slice(&body).map_err(|it| CliError::Failed(it.to_string()))?;
-            for (pairs, times_ms) in found.data {
+            for (pairs, time_ms) in found.data.holes {
+                review.holes.entry(pairs).or_insert(time_ms);
+            }
+            for (pairs, times_ms) in found.data.markers {
                 let labels =
                     Labels::from_pairs(pairs).map_err(|it| CliError::Failed(it.to_string()))?;
                 let marker = f64::from_bits(STALE_NAN_BITS);
                 let chunk = chunk::encode(times_ms.into_iter().map(|time_ms| (time_ms, marker)));
-                let day = markers.entry(start_ms / (24 * HOUR_MS)).or_default();
+                let day = review.markers.entry(start_ms / (24 * HOUR_MS)).or_default();
                 day.entry(labels).or_default().extend(chunk.ok().flatten());
             }
         }
-        Ok(markers)
+        Ok(review)
     }
 
     fn store(&self, markers: Markers, target: Target, now_ms: fn() -> i64) -> Result<(), CliError> {
@@ -198,33 +214,36 @@ impl Scope<'_> {
         now_ms: fn() -> i64,
     ) -> Result<(), CliError> {
         let mut listed_ms = self.request_list()?;
-        let markers = self.lacking_markers(begun, listed_ms).map_err(unchanged)?;
-        if !markers.is_empty() {
-            let target = Target { labels: [begun.label()].into(), ..target };
-            self.store(markers, target, now_ms).map_err(unchanged)?;
-            listed_ms = self.request_list()?;
-        }
         let body = insist(|| self.step(begun, listed_ms, true)).map_err(unchanged)?;
         let found: ApiResponse<Difference> = serde_json::from_slice(&body)
             .map_err(|error| unchanged(format!("the node's response is invalid: {error}")))?;
-        let Difference { series_before, series_after, unreplaced, examples } = found.data;
+        let Difference { series_before, series_after } = found.data;
+        let Review { markers, holes } = self.review(begun, listed_ms).map_err(unchanged)?;
         eprintln!("This replaces {series_before} series {} with {series_after}.", self.heading());
-        if unreplaced > 0 {
-            eprintln!("{unreplaced} series get no new samples, such as:");
+        if !holes.is_empty() {
+            eprintln!("{} series lose samples without a replacement, such as:", holes.len());
         }
-        for labels in &examples {
+        for (labels, time_ms) in holes.iter().take(EXAMPLES_MAX) {
             let series = notation::series(labels.iter().map(|(name, value)| (&**name, &**value)));
-            eprintln!("  {}", printable(&series));
+            eprintln!("  {} at {}", printable(&series), date(*time_ms));
         }
         gap.iter().for_each(|gap| eprintln!("{gap}"));
-        if (unreplaced > 0 || gap.is_some()) && !self.arguments.get_flag("drop-unreplaced") {
+        if (!holes.is_empty() || gap.is_some()) && !self.arguments.get_flag("drop-unreplaced") {
             return Err(unchanged("narrow the choice, or delete those too with --drop-unreplaced"));
         }
         if !self.arguments.get_flag("yes") && !is_confirmed()? {
             return Err(unchanged("--yes skips the question"));
         }
-        insist(|| self.step(begun, listed_ms, false))?;
+        if !markers.is_empty() {
+            let target = Target { labels: [begun.label()].into(), ..target };
+            self.store(markers, target, now_ms).map_err(unchanged)?;
+            listed_ms = self.request_list()?;
+        }
         let id = printable(&begun.revision);
+        insist(|| self.step(begun, listed_ms, false)).map_err(|error| {
+            let advice = "the samples were replaced only if `granary series ls` has the ID";
+            CliError::Failed(format!("{error}; {advice} {id}"))
+        })?;
         print(&format!("the samples are replaced; undo that with `granary series undo {id}`\n"))
     }
 }

@@ -28,7 +28,6 @@ use super::command::{asks_a_node, example};
 use super::correction::{self, Scope, unchanged};
 use super::grid::printable;
 use super::{CliError, print};
-use crate::backfill::wire::hull;
 use crate::config::value::{label_name, labels};
 use report::Report;
 pub(super) use scratch::Scratch;
@@ -205,7 +204,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let scope = replaced.as_ref().map(|(scope, _)| scope);
     let begun = scope.filter(|_| !is_dry).map(Scope::begin).transpose()?;
     target.labels.extend(begun.iter().map(|begun| begun.label()));
-    let mut times_ms = None;
+    let mut has_samples = false;
     let mut hidden = Ok(());
     let report = RefCell::new(Report::new(now_ms(), is_dry, arguments.contains_id("from")));
     let imported = runtime.block_on(async {
@@ -234,7 +233,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
                 None => sieving::plain(arguments, &bucket, tenant, rules.as_ref()).await,
             });
             import(&mut importer, source, arguments, now_ms()).await?;
-            times_ms = hull(times_ms, importer.sifted().times_ms);
+            has_samples |= importer.sifted().times_ms.is_some();
             let warn = &mut |text| report.borrow_mut().tell(Progress::Warning(text));
             hidden = hidden.clone().and(sieving::review(importer.sifted(), warn));
         }
@@ -261,8 +260,8 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     match (scope, begun) {
         (Some(scope), Some(begun)) => {
             let why = "the source has no samples of --match between --start and --end";
-            let gap = sieving::gap(scope, times_ms.ok_or_else(|| unchanged(why))?);
-            scope.finish(&begun, gap, target, now_ms)
+            has_samples.then_some(()).ok_or_else(|| unchanged(why))?;
+            scope.finish(&begun, None, target, now_ms)
         }
         (scope, _) => scope.map_or(Ok(()), Scope::describe),
     }

@@ -190,6 +190,9 @@ impl Fanout {
         name: &str,
         selection: &Selection,
     ) -> Result<Answer<BTreeSet<String>>, ReadError> {
+        if name == REVISION_LABEL {
+            return Ok(Answer { parts: Vec::new(), warnings: Vec::new() });
+        }
         let mut answer = self.visible_strings(name, selection).await?;
         for part in answer.parts.iter_mut().filter(|_| name.is_empty()) {
             part.remove(REVISION_LABEL);

@@ -181,7 +181,8 @@ impl Evidence {
         let outage = outage_at(columns, end_ms).filter(|_| self.outages.len() < NAMED_MAX);
         let sees_present = end_ms.saturating_add(AROUND_MS) > rule.time_ms;
         let needs_hash = due_ms.is_some() || outage.is_some() || !rule.watched.is_empty();
-        let hash = (sees_present && needs_hash).then(|| hash_of(labels, names));
+        let hash = (sees_present && needs_hash)
+            .then(|| hash_of(labels.iter().map(|pair| names.pair(*pair))));
         if let Some((hash, missed_ms)) = hash.and_then(|hash| rule.watched.get_key_value(&hash))
             && last_ms >= *missed_ms
         {
@@ -333,7 +334,7 @@ fn each_series<'s>(
 
 /// After a failed scrape of one server, a series of an HA pair gets a stale marker for the time at
 /// which the other server would be overdue. It has not ended: real markers replace the next sample.
-fn drop_presumed_end(columns: &mut Columns) {
+pub(super) fn drop_presumed_end(columns: &mut Columns) {
     if let [.., value, marker] = columns.values[..]
         && let [.., value_ms, marker_ms] = columns.timestamps[..]
         && is_stale(marker)
@@ -376,14 +377,14 @@ fn metric_of<'n>(labels: &[PairId], names: &'n Interner) -> &'n str {
 }
 
 /// The pieces of a query do not share a dictionary, so this hashes the texts.
-fn hash_of(labels: &[PairId], names: &Interner) -> u64 {
+pub(super) fn hash_of<'l>(pairs: impl Iterator<Item = (&'l str, &'l str)>) -> u64 {
     let mut hasher = FixedHasher::default().build_hasher();
-    labels.iter().for_each(|pair| names.pair(*pair).hash(&mut hasher));
+    pairs.for_each(|pair| pair.hash(&mut hasher));
     hasher.finish()
 }
 
 /// When the next sample is due; `None` after a stale marker or a single sample.
-fn due_ms(columns: &Columns) -> Option<i64> {
+pub(super) fn due_ms(columns: &Columns) -> Option<i64> {
     let last = columns.len().checked_sub(1).filter(|last| !is_stale(columns.values[*last]))?;
     Some(columns.timestamps[last] + interval_ms(columns, last)?)
 }

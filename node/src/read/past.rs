@@ -1,4 +1,4 @@
-//! The reads of a backfill. They see series as the queries of rules do.
+//! The reads of a backfill and a takeover. They see series as the queries of rules do.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use query::{
 };
 use storage::Budget;
 
-use super::late::RuleRead;
+use super::late::{DueTimes, RuleRead, drop_presumed_end, due_ms, hash_of};
 use super::rule_queries::view::RuleView;
 use super::sources::TimeRange;
 use super::{Notice, QuerierError, ReadError, RunningQuery};
@@ -56,7 +56,8 @@ impl RunningQuery<'_> {
         times: TimeRange,
     ) -> Result<Option<StoredSeries>, QuerierError> {
         let budget = self.slot().budget.clone();
-        let found = self.inspect(metric, times, move |columns| {
+        let matchers = vec![Matcher::equal(METRIC_NAME, metric)];
+        let found = self.inspect(matchers, times, move |columns| {
             let taken = budget.take(16 * columns.len() as u64).map_err(ReadError::from);
             Some(taken.map(|()| StoredTimes::of(columns)))
         });
@@ -71,15 +72,29 @@ impl RunningQuery<'_> {
         Ok(Some(all))
     }
 
+    /// The series that stop within these times without a stale marker.
+    pub(crate) async fn stopped(
+        &self,
+        matchers: Vec<Matcher>,
+        times: TimeRange,
+    ) -> Result<DueTimes, QuerierError> {
+        let found = self.inspect(matchers, times, move |columns| {
+            drop_presumed_end(columns);
+            due_ms(columns).filter(|due_ms| *due_ms <= times.end_ms)
+        });
+        let found = found.await?.into_iter().flatten();
+        Ok(found.map(|(labels, due_ms)| (hash_of(labels.iter()), due_ms)).collect())
+    }
+
     /// What `look` finds in the samples of each series; `None` if some are downsampled.
     pub(crate) async fn inspect<T: Send + 'static>(
         &self,
-        metric: &str,
+        matchers: Vec<Matcher>,
         times: TimeRange,
-        look: impl Fn(&Columns) -> Option<T> + Send + 'static,
+        look: impl Fn(&mut Columns) -> Option<T> + Send + 'static,
     ) -> Result<Option<Vec<(Labels, T)>>, QuerierError> {
         let request = SelectRequest {
-            matchers: vec![Matcher::equal(METRIC_NAME, metric)],
+            matchers,
             start_ms: times.start_ms,
             end_ms: times.end_ms,
             step_ms: 0,
@@ -108,7 +123,7 @@ fn each_of<T>(
     names: &Dictionary,
     times: TimeRange,
     budget: &Budget,
-    look: impl Fn(&Columns) -> Option<T>,
+    look: impl Fn(&mut Columns) -> Option<T>,
 ) -> Result<Vec<(Labels, T)>, SourceError> {
     let names = names.lock();
     let mut all = Vec::new();
@@ -117,7 +132,7 @@ fn each_of<T>(
         for index in 0..batch.len() {
             columns.clear();
             batch.read(index, times.start_ms, times.end_ms, Aggregate::Average, &mut columns)?;
-            let Some(found) = look(&columns) else { continue };
+            let Some(found) = look(&mut columns) else { continue };
             let labels = Labels::from_pairs(batch.labels(index).iter().map(|it| names.pair(*it)));
             let labels = labels.map_err(|error| SourceError::Internal(error.to_string()))?;
             budget.take(labels.as_bytes().len() as u64).map_err(ReadError::from)?;

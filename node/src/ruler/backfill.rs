@@ -226,8 +226,10 @@ impl Ruler {
             }
             plan.jobs.extend(own.map(
                 |((pass, _, metric), Rules { positions, times, reader, inputs, .. })| {
-                    let first_ms =
-                        timing.time_after(times.start_ms.clamp(0, now_ms) + offset_ms - 1);
+                    // Earlier results stay, and would count beside those of a changed rule.
+                    let replaced = plan.replaced.as_ref().filter(|it| it.metrics.contains(metric));
+                    let start_ms = replaced.map_or(times.start_ms, |it| it.start_ms);
+                    let first_ms = timing.time_after(start_ms.clamp(0, now_ms) + offset_ms - 1);
                     let last_ms =
                         timing.time_until(past_ms.min(times.end_ms.saturating_add(offset_ms)));
                     Job {
@@ -240,6 +242,7 @@ impl Ruler {
                         others: others_of(&definitions, metric, at, positions),
                         reader: reader.clone(),
                         inputs: inputs.clone(),
+                        is_replaced: replaced.is_some(),
                         first_ms: first_ms - offset_ms,
                         last_ms: last_ms - offset_ms,
                         interval_ms: definition.interval_ms,

@@ -37,7 +37,7 @@ pub(super) struct Watch {
     /// The first new value of those that are back without a backlog. It may still follow.
     resumed_ms: BTreeMap<u64, i64>,
     /// The time of the last evaluation, and when it read its data.
-    time_ms: i64,
+    pub time_ms: i64,
     read_ms: i64,
     /// The first evaluation after the last one with a result.
     pub empty_since_ms: i64,
@@ -81,6 +81,19 @@ impl Watch {
         self.time_ms = time_ms;
         self.read_ms = read_ms;
         missed
+    }
+
+    /// Adds series that an earlier evaluator has lacked, about as many as it would have watched.
+    pub(super) fn recall(&mut self, stopped: &DueTimes) {
+        let series = Arc::make_mut(&mut self.series);
+        let mut counts = BTreeMap::new();
+        for (hash, due_ms) in stopped {
+            let count = counts.entry(due_ms / USUAL_DELAY_MS).or_insert(0);
+            *count += 1;
+            if *count <= ADDED_MAX {
+                series.entry(*hash).or_insert(*due_ms);
+            }
+        }
     }
 
     /// `value_ms` is the first value since `due_ms` that the evaluation at `time_ms` sees.
@@ -163,6 +176,18 @@ mod tests {
             assert_eq!(Vec::from_iter(all), [[1_000_000, 1_260_000]]);
             assert!(watch.series.is_empty() && watch.resumed_ms.is_empty());
         }
+    }
+
+    #[test]
+    fn many_series_that_have_ended_do_not_displace_a_recalled_one() {
+        let mut watch = Watch::default();
+        watch.advance(&Punctuality::default(), 2_000_000, 2_000_000);
+        watch.recall(&(0..5_000).map(|it| (it, 1_500_000)).chain([(5_000, 1_000_000)]).collect());
+        assert_eq!(watch.advance(&Punctuality::default(), 2_030_000, 2_030_000), None);
+        let returned = [(5_000, Some(1_770_000))].into();
+        let found = Punctuality { returned, ..Punctuality::default() };
+        let missed = watch.advance(&found, 2_060_000, 2_060_000).unwrap();
+        assert_eq!([missed.from_ms, missed.until_ms], [1_000_000, 2_030_000]);
     }
 
     #[test]

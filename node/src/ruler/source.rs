@@ -29,6 +29,7 @@ use crate::tenants::label_policy::LabelPolicy;
 use crate::tenants::query_limits::TenantSlots;
 use crate::tenants::source_tenants::SourceTenants;
 
+mod recalling;
 mod waiting;
 
 /// Most rules whose queries are asked together.

@@ -52,6 +52,8 @@ impl Runner<'_> {
             outcome.deferred.get_or_insert(Deferred::for_senders(next_ms));
             outcome.wait = Wait::after(next_ms..now_ms);
         }
+        let source = TenantSource::new(self.ruler, &definition, Patience::None);
+        Box::pin(source.recall_stopped(&mut restored.outcomes)).await;
         self.waiting = waiting.into_keys().collect();
         restored.time_ms = Some(finished_ms);
         self.finished = restored;

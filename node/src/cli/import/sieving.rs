@@ -66,8 +66,9 @@ impl Recorded {
             .with("count_as_read", "false");
         let found: serde_json::Value = question.in_form().answer_of()?;
         let points = found["data"]["result"][0]["values"].as_array().into_iter().flatten();
-        self.earlier_ms =
-            runs(points.filter_map(|it| Some((it[0].as_f64()? * 1e3).round() as i64)));
+        let ends_ms = points.filter_map(|it| Some((it[0].as_f64()? * 1e3).round() as i64));
+        // The interval between a backfill and the first live result has no room for another one.
+        self.earlier_ms = runs(ends_ms.chain([self.from_ms]));
         Ok(())
     }
 }
@@ -175,14 +176,6 @@ pub(super) fn replacing<'a>(
         sieve.only.push(Tombstone::new("", matchers, times.start, times.end - 1));
     }
     Ok((Scope { arguments, tenant: tenant.clone(), selectors, times }, sieve))
-}
-
-/// Says so if the source has nothing for the first or the last hour of a correction.
-pub(super) fn gap(scope: &Scope<'_>, times_ms: (i64, i64)) -> Option<String> {
-    let (first_ms, last_ms) = times_ms;
-    let has_gap = first_ms >= scope.times.start + HOUR_MS || last_ms < scope.times.end - HOUR_MS;
-    has_gap
-        .then(|| format!("The new samples are only from {} to {}.", date(first_ms), date(last_ms)))
 }
 
 #[cfg(test)]

@@ -204,8 +204,7 @@ fn backfill_of(arguments: &ArgMatches) -> Result<Backfill, CliError> {
     time_ms(arguments, "start").and(time_ms(arguments, "end"))?;
     Ok(Backfill {
         parameters,
-        // A correction deletes the series with other labels.
-        has_exact_labels: arguments.get_flag("exact-labels") || arguments.get_flag("replace"),
+        has_exact_labels: arguments.get_flag("exact-labels"),
         allows_missing: arguments.get_flag("allow-missing-data"),
         revision: None,
     })

@@ -26,8 +26,8 @@ use crate::server::endpoints::DELETION_PATHS;
 use crate::tenants::users::Tenants;
 
 mod correction;
-mod markers;
 mod preview;
+mod review;
 mod status;
 mod times;
 

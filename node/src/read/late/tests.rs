@@ -83,7 +83,7 @@ fn a_series_that_awaits_the_other_server_of_its_pair_is_due() {
 #[test]
 fn the_only_sample_in_sight_is_a_return_unless_it_is_old() {
     let names = Interner::default();
-    let watched = DueTimes::from([(hash_of(&[], &names), 0)]).into();
+    let watched = DueTimes::from([(hash_of([].into_iter()), 0)]).into();
     let rule = RuleRead { time_ms: 900_000, watched, ..RuleRead::default() };
     for (time_ms, returned) in [(860_000, 1), (610_000, 0)] {
         let mut columns = Columns::default();

@@ -153,6 +153,9 @@ pub(super) struct Gaps {
     /// means that the rule has changed.
     pub incomplete: Vec<TimeRange>,
     pub has_exact_labels: bool,
+    /// Whether a correction begins here. It deletes the markers of series that no rule gives any
+    /// more, so later rules would still read those.
+    pub ends_former: bool,
     /// Whether several rules record the metric. One may go on with a series of another.
     pub is_shared: bool,
     /// The series of the tenant's other rules for the metric.
@@ -216,6 +219,11 @@ impl Gaps {
                 store(labels, &samples);
             }
         }
+        let marker = chunk::Value::Float(f64::from_bits(STALE_NAN_BITS));
+        for labels in self.stored.keys().filter(|it| self.ends_former && self.is_former(it, rules))
+        {
+            store(labels, &[(self.grid.job_ms.0, marker.clone())]);
+        }
         for step in self.grid.filled() {
             for (at, rule) in rules.iter().enumerate() {
                 let now = Some((self.grid.time_ms(step), self.grid.time_ms(step)));
@@ -239,6 +247,16 @@ impl Gaps {
             }
         }
         Some(counts)
+    }
+
+    /// Whether a series goes on until the job begins, and no rule gives it.
+    fn is_former(&self, labels: &Labels, rules: &[Recorded]) -> bool {
+        let StoredTimes { values_ms, markers_ms } = &self.stored[labels];
+        let [value_ms, marker_ms] =
+            [values_ms, markers_ms].map(|all| all.iter().rfind(|ms| **ms < self.grid.job_ms.0));
+        value_ms > marker_ms
+            && !self.of_others.contains(labels)
+            && !rules.iter().any(|rule| rule.series.contains_key(labels))
     }
 
     fn may_have_gaps(&self, taken: &[Vec<Has>]) -> bool {

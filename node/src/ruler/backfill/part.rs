@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use cluster::state::Effect;
-use proto::Labels;
+use proto::labels::METRIC_NAME;
+use proto::{Labels, Matcher};
 use query::{QueryError, QueryTimes};
 use rules::Value;
 
@@ -83,7 +84,8 @@ impl Evaluation<'_> {
             evaluated: self.grid.own + 1,
             stored: Arc::new(self.stored(&source).await?),
             incomplete: self.incomplete_times(&source).await?,
-            has_exact_labels: self.part.has_exact_labels,
+            has_exact_labels: self.part.has_exact_labels || self.part.job.is_replaced,
+            ends_former: self.part.job.is_replaced && self.part.first_ms == self.part.job.first_ms,
             is_shared: self.part.job.rules.len() + self.part.job.others.len() > 1,
             of_others: BTreeSet::new(),
             // No earlier deletion covers a revision, and a later one ends the backfill.
@@ -100,7 +102,8 @@ impl Evaluation<'_> {
         let recorded = self.of_job(&source, self.grid.len).await?;
         let mut outcome = self.fill(&gaps, recorded.clone()).await?;
         if !self.part.job.others.is_empty()
-            && (outcome.as_ref().is_some_and(has_others)
+            && (gaps.ends_former
+                || outcome.as_ref().is_some_and(has_others)
                 || self.is_partial(&gaps, &recorded).await?)
         {
             gaps.of_others = self.of_others().await?;
@@ -144,7 +147,8 @@ impl Evaluation<'_> {
         let offset_ms = source.definition.group.query_offset_ms;
         let interval_ms = self.grid.interval_ms;
         let running = self.reader.admit(source.own_options()).await?;
-        let found = running.inspect(FINISHED, self.grid.times_around(), move |columns| {
+        let lags = vec![Matcher::equal(METRIC_NAME, FINISHED)];
+        let found = running.inspect(lags, self.grid.times_around(), move |columns| {
             let mut times: Vec<TimeRange> = Vec::new();
             let lags_ms = columns.values.iter().map(|lag| (lag * 1000.0) as i64);
             for (time_ms, lag_ms) in columns.timestamps.iter().zip(lags_ms) {

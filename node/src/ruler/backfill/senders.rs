@@ -1,12 +1,13 @@
 //! Notices senders that may have a backlog. Results for its times would lack their samples for
 //! good. A sender that is gone looks the same, so only the operator can decide.
 
-use proto::{Labels, is_stale};
+use proto::labels::METRIC_NAME;
+use proto::{Labels, Matcher, is_stale};
 use query::Columns;
 
 use super::{Reader, Refusal};
-use crate::backfill::date;
 use crate::backfill::wire::Plan;
+use crate::backfill::{HOUR_MS, date};
 use crate::read::endpoints::Reach;
 use crate::read::sources::TimeRange;
 use crate::read::{QueryOptions, late};
@@ -46,7 +47,8 @@ impl Ruler {
         let options = QueryOptions { reach: Reach::Nowhere, ..source.options() };
         let running = reader.querier.admit(options).await?;
         let times = TimeRange { start_ms: accepted_ms - GONE_AFTER_MS, end_ms: now_ms };
-        let lacks = running.inspect("up", times, move |columns| lack_of(columns, open)).await;
+        let up = vec![Matcher::equal(METRIC_NAME, "up")];
+        let lacks = running.inspect(up, times, move |columns| lack_of(columns, open)).await;
         match lacks.map_err(Refusal::from) {
             Ok(lacks) => note(&lacks.unwrap_or_default(), plan),
             Err(Refusal::TooLarge(why)) => {
@@ -85,12 +87,15 @@ fn note(lacks: &[(Labels, Lack)], plan: &mut Plan) {
         }
     }
     if let Some(((first_ms, _), (last_ms, labels))) = stops.iter().min().zip(stops.iter().max()) {
+        // A correction covers whole hours.
+        let end_ms = first_ms - if plan.replaced.is_some() { first_ms % HOUR_MS } else { 0 };
+        let shorter = (end_ms > plan.start_ms).then(|| format!(", or give --end={}", date(end_ms)));
         plan.missing.push(format!(
             "{} of the targets stop without a stale marker, the last one {labels} at {}. If a \
-             sender has a backlog, wait for it, or give --end={}",
+             sender has a backlog, wait for it{}",
             stops.len(),
             date(*last_ms),
-            date(*first_ms)
+            shorter.unwrap_or_default()
         ));
     }
     plan.warnings.extend(holes.iter().max().map(|(time_ms, labels)| {

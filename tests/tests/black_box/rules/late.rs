@@ -156,6 +156,34 @@ fn the_lag_names_exactly_the_times_that_lack_a_backlog() {
 }
 
 #[test]
+fn a_backlog_is_reported_although_its_outage_began_long_before_a_restart() {
+    let rule = "{record: sites, expr: 'sum(count_over_time(requests[1s]))'}";
+    let mut sites =
+        Sites::start(1, &format!("groups: [{{name: g, interval: 1s, rules: [{rule}]}}]"));
+    sites.send_until(1, "sites");
+    // An evaluation sees a series for five minutes after its last sample.
+    let cut = now_ms() / 1000 - 295;
+    let series = labels(&[("__name__", "requests"), ("site", "1")]);
+    let samples = (cut - 60..cut).map(|second| (second * 1000, (10 * second) as f64)).collect();
+    let at = sites.cluster.nodes[0].at;
+    assert!(write(at.write, Some("a"), &[(series, samples)]).unwrap().is_success());
+    sites.send_until(1, &format!("timestamp(sites) > {cut} + 301"));
+    let node = &mut sites.cluster.nodes[0];
+    node.kill();
+    node.start();
+    node.wait_ready();
+    sites.send_until(1, &format!("timestamp(sites) > {}", now_ms() / 1000));
+    sites.next.push(cut);
+    sites.send_until(2, "min_over_time(sites[3s]) == 2");
+    let first = sites.points("sites")[0].0 / 1000;
+    let expected =
+        format!("granary_rule_incomplete_start_timestamp_seconds{{tenant=\"a\"}} {first}");
+    let page = tests::http::get(at.http, "/metrics").unwrap().body;
+    let shown = Vec::from_iter(page.lines().filter(|it| it.starts_with("granary_rule_incomplete")));
+    assert!(shown.contains(&&*expected), "{shown:?}");
+}
+
+#[test]
 fn a_group_that_reads_incomplete_results_has_their_lag() {
     let rules = "
 groups:

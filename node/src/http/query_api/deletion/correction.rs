@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix_web::HttpResponse;
+use cluster::ClusterState;
 use cluster::state::{DeletionChange, SERIES_DELETION_BYTES_MAX, SeriesDeletion};
-use proto::{Labels, TenantName};
+use proto::TenantName;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::{Call, ID_HEADER};
 use crate::backfill::HOUR_MS;
 use crate::http::guard::caller_of;
-use crate::http::query_api::labels::LabelObject;
 use crate::http::query_api::params::{invalid, parse_filters};
 use crate::http::query_api::reply::{ApiError, found};
 use crate::read::endpoints::Reach;
@@ -20,8 +20,13 @@ use crate::read::names::Selectors;
 use crate::read::sources::TimeRange;
 use crate::read::{RunningQuery, Staged, TenantScope};
 
-const EXAMPLES_MAX: usize = 10;
 const LIST_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// Whether a correction may have to fill a gap of rules, or a deleted range.
+fn may_lack_samples(state: &ClusterState, tenant: &TenantName) -> bool {
+    state.rules.tenants.contains_key(tenant.as_str())
+        || state.series_deletions().any(|it| it.tenant == tenant.as_str() && !it.is_of_revision())
+}
 
 impl Call<'_> {
     pub(super) fn check_correction(
@@ -85,7 +90,7 @@ impl Call<'_> {
                 return self.compare(&tenant, replacing, staged).await;
             };
             let times = TimeRange { start_ms, end_ms: self.params.required_time("end")? };
-            return self.markers(&tenant, replacing, staged, times).await;
+            return self.review(&tenant, replacing, staged, times).await;
         }
         self.check_bucket()?;
         let time_ms = self.now_ms()?;
@@ -104,35 +109,33 @@ impl Call<'_> {
         Ok(HttpResponse::NoContent().insert_header((ID_HEADER, id)).finish())
     }
 
-    /// Counts the series before and after a correction, and names those that it only deletes.
+    /// Counts the series before and after a correction.
     async fn compare(
         &self,
         tenant: &TenantName,
         replacing: &SeriesDeletion,
         staged: Staged,
     ) -> Result<HttpResponse, ApiError> {
-        let mut before = self.series_in(tenant, replacing, None).await?;
-        let after = self.series_in(tenant, replacing, Some(staged)).await?;
-        let series = before.len();
-        before.retain(|labels| after.binary_search(labels).is_err());
-        let preview = json!({
-            "series_before": series,
-            "series_after": after.len(),
-            "unreplaced": before.len(),
-            "examples": Vec::from_iter(before.iter().take(EXAMPLES_MAX).map(LabelObject)),
-        });
-        found(&preview, BTreeSet::new())
+        let before = self.count_series(tenant, replacing, None).await?;
+        let after = self.count_series(tenant, replacing, Some(staged)).await?;
+        if before == 0 && !may_lack_samples(&self.edge.cluster.state(), tenant) {
+            return Err(ApiError::conflict(format!(
+                "tenant {tenant} has no such series at these times: check its name, or import \
+                 without --replace"
+            )));
+        }
+        found(&json!({ "series_before": before, "series_after": after }), BTreeSet::new())
     }
 
-    async fn series_in(
+    async fn count_series(
         &self,
         tenant: &TenantName,
         replacing: &SeriesDeletion,
         staged: Option<Staged>,
-    ) -> Result<Vec<Labels>, ApiError> {
+    ) -> Result<usize, ApiError> {
         let (running, selectors) = self.read_of(tenant, replacing, staged).await?;
         let times = TimeRange { start_ms: replacing.start_ms, end_ms: replacing.end_ms };
-        Ok(running.label_sets(&selectors, times).await?.items)
+        Ok(running.label_sets(&selectors, times).await?.items.len())
     }
 
     /// A read of the series of a correction, as they are or as they will be.

@@ -38,6 +38,7 @@ fn gaps(stored: &[Drawn<'_>], shift_ms: i64) -> Gaps {
         stored,
         incomplete: Vec::new(),
         has_exact_labels: false,
+        ends_former: false,
         is_shared: false,
         of_others: BTreeSet::new(),
         tombstones: None,

@@ -38,7 +38,9 @@ fn replace(
     let file = file.display().to_string();
     let [start, end] = [1, 2].map(|hour| seconds(start_ms + hour * HOUR_MS));
     let flags = ["--replace", "--match=m", "--start", &start, "--end", &end];
-    run(cluster, &[&["import", "--tenant=a", &file], &flags[..], more].concat())
+    let has_tenant = more.iter().any(|flag| flag.starts_with("--tenant"));
+    let tenant = (!has_tenant).then_some("--tenant=a");
+    run(cluster, &[&["import", &file], tenant.as_slice(), &flags, more].concat())
 }
 
 fn hours_of(values: [f64; 3]) -> Vec<f64> {
@@ -55,7 +57,8 @@ fn an_import_replaces_some_hours_and_each_correction_can_be_undone() {
     let right = [r#"m{job="x"} 2"#, "other 1"];
     for (lines, flags, expected) in [
         (&right[..], &[][..], "--yes skips the question"),
-        (&[r#"m{job="typo"} 2"#], &["--yes"], r#"1 series get no new samples, such as: m{job="x""#),
+        (&[r#"m{job="typo"} 2"#], &["--yes"], r#"without a replacement, such as: m{job="x""#),
+        (&right[..], &["--yes", "--tenant=typo"], "tenant typo has no such series"),
         (&["other 1"], &["--yes"], "the source has no samples of --match"),
     ] {
         let error = replace(&cluster, start_ms, lines, flags).unwrap_err();
@@ -68,6 +71,8 @@ fn an_import_replaces_some_hours_and_each_correction_can_be_undone() {
     assert_eq!(values(&cluster, "other"), [0.0; 0]);
     let names = query::ask(node.at.http, "/api/v1/labels", &[], &[]).unwrap().data.to_string();
     assert!(names.contains("job") && !names.contains("revision"), "{names}");
+    let path = "/api/v1/label/__granary_revision__/values";
+    assert!(tests::http::get(node.at.http, path).unwrap().body.contains(r#""data":[]"#));
     let second = replace(&cluster, start_ms, &[r#"m{job="x"} 1"#], &["--yes"]).unwrap();
     assert_eq!(values(&cluster, "m"), hours_of([9.0, 1.0, 9.0]));
     undo(&cluster, &second);
@@ -143,19 +148,43 @@ fn a_series_that_has_ended_stays_ended() {
 }
 
 #[test]
+fn results_with_new_labels_never_count_beside_the_old_ones() {
+    let cluster = start(
+        "groups: [{name: g, interval: 1m, rules: [\
+         {record: r, expr: 'vector(1)', labels: {team: x}}, {record: s, expr: sum(r)}, \
+         {record: w, expr: 'max(max_over_time(r[20m]))'}]}]",
+    );
+    let at = cluster.nodes[0].at;
+    let hour_ms = (now_ms() / HOUR_MS - 3) * HOUR_MS;
+    let samples = (-60..120).map(|minute| (hour_ms + minute * 60_000, 1.0)).collect();
+    let series = [(tests::write::labels(&[("__name__", "r")]), samples)];
+    assert!(tests::write::write(at.write, Some("a"), &series).unwrap().is_success());
+    let times = [hour_ms, hour_ms + 60_000];
+    let error = backfill(&cluster, times, &["--replace", "--yes"]).unwrap_err();
+    assert!(error.contains("1 series lose samples without a replacement"), "{error}");
+    backfill(&cluster, times, &["--replace", "--yes", "--drop-unreplaced"]).unwrap();
+    // The last new result lasts for its interval, which may reach into the next hour.
+    let text =
+        "(max_over_time(s[5h]) == 1) and on () (sum_over_time((sum(r) > bool 1)[5h:1m]) <= 1)";
+    assert_eq!(query::instant(at.http, text, None).unwrap().series().len(), 1);
+}
+
+#[test]
 fn an_import_leaves_out_what_a_loaded_rule_has_recorded() {
     let cluster =
         start("groups: [{name: g, interval: 1s, rules: [{record: r, expr: 'vector(1)'}]}]");
     let earlier_ms = now_ms() - HOUR_MS;
     import(&cluster, "a", earlier_ms - 60_000, &[("r", vec![Some(1)])]);
     import(&cluster, "a", earlier_ms + 60_000, &[("r", vec![Some(1)])]);
+    let backfilled_ms = earlier_ms + HOUR_MS - 120_000;
+    import(&cluster, "a", backfilled_ms, &[("r", vec![Some(1)])]);
     cluster.nodes[0].ask_json(&["bucket", "compact", "--now"]);
-    let times = [earlier_ms - HOUR_MS, earlier_ms, now_ms()].map(seconds);
+    let times = [earlier_ms - HOUR_MS, earlier_ms, backfilled_ms + 30_000, now_ms()].map(seconds);
     let lines =
         ["r", "m"].iter().flat_map(|name| times.iter().map(move |it| format!("{name} 7 {it}\n")));
     let file = cluster.folder().join("old.txt");
     fs::write(&file, String::from_iter(lines) + "# EOF\n").unwrap();
     let printed = run(&cluster, &["import", "--tenant=a", &file.display().to_string()]).unwrap();
     assert!(printed.contains("were left out of r;"), "{printed}");
-    assert!(printed.contains("with 4 samples"), "{printed}");
+    assert!(printed.contains("with 5 samples"), "{printed}");
 }
