@@ -124,11 +124,14 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
             let why = "no series has samples at these times: see --tenant, --match and --start";
             let start_ms = start_ms.ok_or_else(|| CliError::Failed(why.to_owned()))?;
             // What that run has left in the target is removed under its name.
-            let began_ms = match unused {
+            let began_ms = match &unused {
                 Some(earlier) => earlier.began_ms,
                 None => target.check_unused().map(|()| began_ms)?,
             };
-            State::new(request_of(arguments), start_ms..end_ms, target.lengths_ms(), began_ms)
+            let mut state =
+                State::new(request_of(arguments), start_ms..end_ms, target.lengths_ms(), began_ms);
+            state.unconfirmed = unused.and_then(|earlier| earlier.unconfirmed);
+            state
         }
     };
     file.save(&state)?;
@@ -151,7 +154,7 @@ fn request_of(arguments: &ArgMatches) -> Vec<String> {
         values.map(move |value| format!("--{name}={value}"))
     });
     let keeps = arguments.get_flag("keep-replicas").then(|| "--keep-replicas".to_owned());
-    each.chain(keeps).chain(sink::receiver_of(arguments)).collect()
+    each.chain(keeps).chain(sink::name_of(arguments)).collect()
 }
 
 impl Export<'_> {

@@ -165,6 +165,12 @@ fn prometheus_and_an_import_return_what_granary_does() {
         &["--keep-replicas", "--match=pair_total", "--match={__name__=~'p.*'}"],
     );
     assert!(said.unwrap().contains("exported 1080 samples"));
+
+    let state = fs::read(target.join("export.json")).unwrap();
+    let mut state: Value = serde_json::from_slice(&state).unwrap();
+    state["is_finished"] = false.into();
+    fs::write(both.join("export.json"), state.to_string()).unwrap();
+    assert!(export(node, &both, &[]).unwrap_err().contains("lacks the last run's block"));
 }
 
 #[test]
@@ -210,7 +216,14 @@ fn a_killed_export_to_another_system_sends_everything_within_a_tenants_limits() 
         let saved: Value = serde_json::from_slice(&fs::read(&state).unwrap()).unwrap();
         if saved["totals"]["samples"] == 0 { Err("none".to_owned()) } else { Ok(()) }
     });
+    // As if it were killed before it had seen a response.
+    receiver.process.signal(libc::SIGSTOP);
+    wait_for("a request", LIMIT, || {
+        let saved: Value = serde_json::from_slice(&fs::read(&state).unwrap()).unwrap();
+        saved["unconfirmed"].as_u64().ok_or("none".to_owned())
+    });
     first.kill().and(first.wait()).unwrap();
+    receiver.process.signal(libc::SIGCONT);
     let error = export(node, Path::new(&url), &[&state_flag, "--match=odd"]).unwrap_err();
     assert!(error.contains("belongs to an export with --tenant=a"), "{error}");
     let said = export(node, Path::new(&url), &flags).unwrap();

@@ -4,15 +4,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use proto::Labels;
 use proto::histogram::{CounterResetHint, FlatHistogram};
 use proto::remote_write::RequestWriter;
+use proto::{Labels, SeriesId};
 use reqwest::Url;
 use storage::chunk::Value;
 
 use super::frames::Frames;
 use super::sink::{Fit, note_deltas};
-use super::state::{State, StateFile};
+use super::state::{State, StateFile, Totals};
 use crate::cli::CliError;
 use crate::cli::remote::{client_for, naming};
 use crate::client::encode::compress;
@@ -21,6 +21,8 @@ use crate::client::remote_write::{RemoteWriter, RetryLimits, TENANT_HEADER};
 /// A request is sent once it has so many samples or bytes.
 const SAMPLES_MAX: u64 = 10_000;
 const BYTES_MAX: usize = 2 << 20;
+const REPEATED: &str = "the receiver has refused a repeated request as out of order. It has those \
+    samples from the first attempt, unless another sender writes the same series";
 const RETRIES: RetryLimits = RetryLimits {
     attempts_max: u32::MAX,
     deadline: Duration::from_secs(60),
@@ -32,7 +34,8 @@ pub(super) struct Sender {
     writer: RemoteWriter,
     url: [String; 1],
     request: RequestWriter,
-    samples: u64,
+    /// Of that request.
+    totals: Totals,
 }
 
 impl Sender {
@@ -43,7 +46,12 @@ impl Sender {
         let http = client_for(naming(text("target-tenant"))?, login)?;
         let writer = RemoteWriter::over(http, TENANT_HEADER, RETRIES);
         let writer = writer.map_err(|error| CliError::Failed(error.to_string()))?;
-        Ok(Sender { writer, url: [url.into()], request: RequestWriter::default(), samples: 0 })
+        Ok(Sender {
+            writer,
+            url: [url.into()],
+            request: RequestWriter::default(),
+            totals: Totals::default(),
+        })
     }
 
     /// Saves the state after each request, because some receivers store a repeated sample twice.
@@ -63,23 +71,24 @@ impl Sender {
             let is_sent =
                 |time_ms| sent.as_ref().is_some_and(|it| (&labels, time_ms) <= (&it.0, it.1));
             for chunk in chunks.iter().filter(|chunk| !is_sent(chunk.max_ms)) {
-                fit.take(&labels, chunk, &mut samples, &mut state.totals)?;
+                fit.take(&labels, chunk, &mut samples, &mut self.totals)?;
                 samples.retain(|(time_ms, _)| !is_sent(*time_ms));
                 self.add(&labels, &samples);
-                if self.samples >= SAMPLES_MAX || self.request.as_bytes().len() >= BYTES_MAX {
-                    self.flush(state).await?;
+                if self.totals.samples >= SAMPLES_MAX || self.request.as_bytes().len() >= BYTES_MAX
+                {
+                    self.flush(state, file).await?;
                     let pairs = labels.iter().map(|(name, value)| (name.into(), value.into()));
                     state.piece().sent = Some((pairs.collect(), chunk.max_ms));
                     file.save(state).map_err(|error| error.to_string())?;
                 }
             }
         }
-        self.flush(state).await
+        self.flush(state, file).await
     }
 
     /// A receiver appends the floats of an entry before its histograms, so each run gets its own.
     fn add(&mut self, labels: &Labels, samples: &[(i64, Value)]) {
-        self.samples += samples.len() as u64;
+        self.totals.samples += samples.len() as u64;
         let is_float = |value: &Value| matches!(value, Value::Float(_));
         for run in samples.chunk_by(|a, b| is_float(&a.1) == is_float(&b.1)) {
             let mut floats = Vec::new();
@@ -105,15 +114,35 @@ impl Sender {
         }
     }
 
-    async fn flush(&mut self, state: &mut State) -> Result<(), String> {
-        if self.samples == 0 {
-            return Ok(());
+    async fn flush(&mut self, state: &mut State, file: &StateFile) -> Result<(), String> {
+        if self.totals.samples > 0 {
+            self.deliver(state, file).await?;
         }
-        let body = compress(&self.request).ok_or("a request is too large")?;
-        let delivery = self.writer.send(&self.url, 0, None, body.into()).await;
-        delivery.result.map_err(|error| format!("remote write: {error}"))?;
-        state.totals.samples += std::mem::take(&mut self.samples);
+        let sent = std::mem::take(&mut self.totals);
+        state.totals.samples += sent.samples;
+        state.totals.dropped_markers += sent.dropped_markers;
+        state.totals.dropped_histograms += sent.dropped_histograms;
         self.request.clear();
         Ok(())
+    }
+
+    /// Prometheus refuses a request that it has stored before, so the state says which one that
+    /// may be.
+    async fn deliver(&self, state: &mut State, file: &StateFile) -> Result<(), String> {
+        let body = compress(&self.request).ok_or("a request is too large")?;
+        let checksum = SeriesId::of(&body, 0).0 as u64;
+        let was_sent = state.unconfirmed.replace(checksum) == Some(checksum);
+        file.save(state).map_err(|error| error.to_string())?;
+        let delivery = self.writer.send(&self.url, 0, None, body.into()).await;
+        state.unconfirmed = None;
+        let Err(why) = delivery.result.map_err(|error| error.to_string()) else { return Ok(()) };
+        if why.replace('-', " ").contains("out of order") {
+            if was_sent || delivery.statuses.len() > 1 {
+                state.totals.caveats.insert(REPEATED.to_owned());
+                return Ok(());
+            }
+            file.save(state).map_err(|error| error.to_string())?;
+        }
+        Err(format!("remote write: {why}"))
     }
 }

@@ -37,10 +37,15 @@ pub(super) enum Target {
     Receiver(Url),
 }
 
-/// The URL of remote write without its credentials.
-pub(super) fn receiver_of(arguments: &ArgMatches) -> Option<String> {
-    let Ok(Target::Receiver(url)) = Target::of(arguments) else { return None };
-    Some(format!("{}{}", url.origin().ascii_serialization(), url.path()))
+/// The target without credentials. A state that lies beside its output may move with it.
+pub(super) fn name_of(arguments: &ArgMatches) -> Option<String> {
+    match Target::of(arguments).ok()? {
+        Target::Receiver(url) => Some(url.origin().ascii_serialization() + url.path()),
+        Target::Text(Some(path)) if arguments.contains_id("state-file") => {
+            Some(std::path::absolute(path).ok()?.display().to_string())
+        }
+        Target::Text(_) | Target::Blocks(_) => None,
+    }
 }
 
 impl Target {
@@ -185,8 +190,15 @@ impl Sink {
         };
         match target {
             Target::Blocks(dir) => {
+                let mut done = (0..state.totals.blocks).map(|it| ulid_of(state, it).to_string());
+                if let Some(ulid) = done.find(|ulid| !dir.join(ulid).exists()) {
+                    let why = format!(
+                        "it lacks the last run's block {ulid}: choose a new target and state"
+                    );
+                    return Err(failed(&dir, &why));
+                }
                 for suffix in ["", CREATION_SUFFIX] {
-                    let path = dir.join(format!("{}{suffix}", next_ulid(state)));
+                    let path = dir.join(format!("{}{suffix}", ulid_of(state, state.totals.blocks)));
                     if path.exists() {
                         fs::remove_dir_all(&path).map_err(|error| failed(&path, &error))?;
                     }
@@ -258,8 +270,8 @@ fn cut_to(path: &Path, bytes: u64) -> io::Result<File> {
 }
 
 /// A later run gives its first block the same name, and so finds what it has to replace.
-fn next_ulid(state: &State) -> Ulid {
-    let hash = SeriesId::of(&state.began_ms.to_le_bytes(), state.totals.blocks);
+fn ulid_of(state: &State, block: u64) -> Ulid {
+    let hash = SeriesId::of(&state.began_ms.to_le_bytes(), block);
     Ulid::from_parts(state.began_ms.unsigned_abs(), hash.0)
 }
 
@@ -269,7 +281,7 @@ pub(super) fn note_deltas(labels: &Labels, totals: &mut Totals) {
 
 fn write_block(dir: &Path, frames: &mut Frames, state: &mut State) -> Result<(), String> {
     let text = |error: StorageError| error.to_string();
-    let ulid = next_ulid(state);
+    let ulid = ulid_of(state, state.totals.blocks);
     let spec = BlockSpec { ulid, labels: [].into(), extension: serde_json::Value::Null };
     let mut block = BlockWriter::create(Arc::new(OsFiles), dir, spec).map_err(text)?;
     while let Some((labels, chunks)) = frames.next_series()? {

@@ -51,6 +51,8 @@ pub(super) struct State {
     lengths_ms: RangeInclusive<i64>,
     /// The next one is last.
     pending: Vec<Piece>,
+    /// The checksum of a request that the receiver may have stored.
+    pub unconfirmed: Option<u64>,
     pub totals: Totals,
     pub is_finished: bool,
 }
@@ -70,6 +72,7 @@ impl State {
             length_ms: *lengths_ms.start(),
             lengths_ms,
             pending: Vec::new(),
+            unconfirmed: None,
             totals: Totals::default(),
             is_finished: false,
         }
@@ -188,7 +191,7 @@ impl StateFile {
             // An export that has written nothing may have had a typo.
             Ok(Ok(state)) if state.totals.samples == 0 => return Ok(Some(state)),
             // A daily job must not take the first day's export for its own.
-            Ok(Ok(state)) if state.is_finished => format!(
+            Ok(Ok(state)) if state.is_finished && state.request == request => format!(
                 "an export up to {} has finished already: choose another target or --state-file",
                 date(state.times.end)
             ),
