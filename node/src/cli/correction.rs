@@ -96,7 +96,10 @@ impl Begun {
         bucket: &Bucket,
         cluster: &str,
     ) -> Result<(), StorageError> {
-        for _ in 0..PAUSES_MAX {
+        for pauses in 0..PAUSES_MAX {
+            if pauses == 10 {
+                eprintln!("waiting for the cluster's backup, which takes a minute after a restart");
+            }
             let saved = saved_deletions(bucket, cluster).await?;
             if saved.iter().any(|it| it.staged_revision() == Some(&self.revision)) {
                 return Ok(());

@@ -172,7 +172,7 @@ pub(super) enum Sink {
     Blocks(PathBuf),
     /// The file is `None` for stdout.
     Text(Option<File>, Fit),
-    Receiver(Sender, Fit),
+    Receiver(Box<Sender>, Fit),
 }
 
 impl Sink {
@@ -225,7 +225,7 @@ impl Sink {
                      --send-native-histograms or --drop-native-histograms",
                 )
                 .filter(|_| !arguments.get_flag("send-native-histograms"));
-                Ok(Sink::Receiver(Sender::new(url, arguments)?, fit))
+                Ok(Sink::Receiver(Sender::new(url, arguments)?.into(), fit))
             }
         }
     }

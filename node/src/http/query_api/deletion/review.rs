@@ -80,6 +80,13 @@ fn each_series(
     Ok(())
 }
 
+/// Whether a sample is missing before this time, judging by the last interval.
+fn is_late(time_ms: i64, before: &Times) -> bool {
+    before
+        .last_chunk()
+        .is_none_or(|[(a_ms, _), (b_ms, _)]| 2 * (time_ms - b_ms) > 3 * (b_ms - a_ms))
+}
+
 impl Review {
     fn old_series(self, export: &Export) -> Result<BTreeMap<Labels, Vec<Stretch>>, ReadError> {
         let mut all = BTreeMap::new();
@@ -130,9 +137,11 @@ impl Review {
     fn hole_ms(self, old: &[Stretch], new: &Times) -> Option<i64> {
         old.iter().find_map(|stretch| {
             let mut open_ms = stretch.first_ms.max(self.own.start_ms);
-            for (time_ms, _) in new.iter().filter(|it| !it.1 && self.is_corrected(it.0)) {
-                if time_ms - self.lookback_ms <= open_ms {
-                    open_ms = open_ms.max(time_ms + self.lookback_ms + 1);
+            for (time_ms, _) in new.iter().filter(|(_, is_marker)| !is_marker) {
+                // A value beyond the border stands only for a scrape with another phase.
+                let reach_ms = self.lookback_ms / if self.is_corrected(*time_ms) { 1 } else { 5 };
+                if time_ms - reach_ms <= open_ms {
+                    open_ms = open_ms.max(time_ms + reach_ms + 1);
                 }
             }
             (open_ms <= stretch.last_ms.min(self.own.end_ms)).then_some(open_ms)
@@ -157,7 +166,9 @@ impl Review {
             let Some((last_ms, false)) = before.last() else { return false };
             let shown_until_ms = last_ms + self.lookback_ms;
             (self.own.start_ms..=self.own.end_ms.min(shown_until_ms)).contains(&pause.start)
-                && after.first().is_none_or(|next| next.0 >= pause.end || next.0 > shown_until_ms)
+                && after.first().is_none_or(|(next_ms, _)| {
+                    *next_ms > shown_until_ms || *next_ms >= pause.end && is_late(*next_ms, before)
+                })
         });
         lacking
             .map(|pause| pause.start)
@@ -197,6 +208,7 @@ mod tests {
             ("95 105 115", "95 104", None),
             ("105 -110 125", "105 125", Some(110)),
             ("105 -110 125", "105 115 125", None),
+            ("125 -130 135", "105 125 145", None),
             ("", "185 195", Some(205)),
             ("", "175 185", None),
             ("185 195", "185 195", None),
@@ -215,6 +227,7 @@ mod tests {
             ("95 120 145 170 195 220", "95 -120 220", Some(120)),
             ("95 120 145 170 195 220", "95 110 190 220", Some(141)),
             ("100 125 150", "140 150", Some(100)),
+            ("198 203", "203", None),
             ("100 190", "101 191", None),
             ("95 -105 205", "95 205", None),
         ] {
