@@ -22,8 +22,8 @@ use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
 use crate::raft::{LogOutline, Standing};
 use crate::service::RaftService;
 use crate::state::{
-    Answer, Backup, Change, ClusterState, Command, CustodyChange, DeletionChange, ExpiryChange,
-    Hashring, MemberState, Part, Remains, Restore, Times,
+    Answer, Backup, Change, ClusterState, Command, CustodyChange, CutoffChange, DeletionChange,
+    ExpiryChange, Hashring, MemberState, Part, Remains, Restore, Times,
 };
 use crate::status::Status;
 use crate::tasks::{
@@ -407,6 +407,14 @@ impl Cluster {
     /// As [`Cluster::propose`].
     pub async fn change_expiry(&self, change: ExpiryChange) -> Result<Answer> {
         self.membership.propose(Change::Expiry(change)).await
+    }
+
+    /// Takes a step of a tenant's retention by selector.
+    ///
+    /// # Errors
+    /// As [`Cluster::propose`].
+    pub async fn change_cutoffs(&self, tenant: String, change: CutoffChange) -> Result<Answer> {
+        self.membership.propose(Change::Cutoffs(tenant, change)).await
     }
 
     /// Waits until this node has applied all that the leader has.

@@ -14,6 +14,7 @@ mod bucket;
 mod change;
 mod command;
 mod custody;
+mod cutoffs;
 mod deletions;
 mod expiry;
 mod glob;
@@ -35,6 +36,9 @@ pub use bucket::{BucketList, ForeignBlocks, ForeignTenant};
 pub(crate) use change::Change;
 pub use command::{Answer, Command, HashringSpec, Registration};
 pub use custody::{CustodyChange, Imports, Run};
+pub use cutoffs::{
+    CutoffChange, CutoffTerms, Cutoffs, PendingCutoffs, RETENTION_RULES_BYTES_MAX, RetentionRule,
+};
 pub use deletions::Deletion;
 pub use expiry::{Confirmation, ExpiryChange, JobTrouble};
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
@@ -121,7 +125,7 @@ pub struct ClusterState {
     /// zones are failure domains, tenants are placed on a few nodes, and series can be deleted;
     /// from version 9 on, nodes write to each other through the service `PeerWrites`; from
     /// version 10 on, they record runs and takeovers of the bucket; from version 11 on, they send
-    /// each other short ids, and elect the servers of HA pairs.
+    /// each other short ids, elect the servers of HA pairs, and keep series by selector.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -152,6 +156,9 @@ pub struct ClusterState {
     /// See [`ClusterState::series_deletions`].
     #[serde(default, skip_serializing_if = "series_deletions::SeriesDeletions::is_empty")]
     series_deletions: series_deletions::SeriesDeletions,
+    /// See [`ClusterState::cutoffs`].
+    #[serde(default, skip_serializing_if = "cutoffs::TenantCutoffs::is_empty")]
+    cutoffs: cutoffs::TenantCutoffs,
     /// See [`ClusterState::generation`].
     #[serde(default, skip_serializing_if = "restore::Generations::is_empty")]
     generations: restore::Generations,

@@ -442,11 +442,13 @@ groups:
         expr: >-
           max by (namespace, job) (granary_bucket_shortened_retention_bytes) > 0
           or max by (namespace, job) (granary_blocks_shortened_retention_bytes) > 0
+          or 0 * (max by (namespace, job) (granary_retention_rules_pending) > 0)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: >-
-            A shorter retention hides or is about to delete {{ $value | humanize1024 }}B of history.
+            A shorter retention hides or is about to delete
+            {{ if $value }}{{ $value | humanize1024 }}B of {{ end }}history.
             Run `granary status` to see when, and how to keep it.
           runbook_url: https://example.org/granary/runbooks#granaryretentionshortened
 

@@ -776,6 +776,21 @@ tests:
               job="granary"}
             value: 1
 
+  - name: GranaryRetentionShortened by a rule
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{job="granary",instance="0"}', values: '1x30'}
+      - {series: 'granary_retention_rules_pending{job="granary",instance="0"}', values: 0x10 1x19}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 17m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryRetentionShortened",alertstate="firing",severity="warning",
+              job="granary"}
+            value: 1
+
   - name: GranaryTenantDeletionStuck
     interval: 1m
     input_series:

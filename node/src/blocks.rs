@@ -23,6 +23,7 @@ use crate::env::{Env, Threads, run_blocking};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
 use crate::read::Admission;
+use crate::tenants::limits_file::Limits;
 use agreed::deleted_tenants;
 use compactor::Compactor;
 use custody::Custody;
@@ -39,8 +40,10 @@ pub(crate) mod audit;
 pub(crate) mod backup;
 pub(crate) mod compactor;
 mod custody;
+pub(crate) mod cutoffs;
 mod deleting;
 pub(crate) mod erasing;
+mod expired;
 mod expiry;
 pub(crate) mod jobs;
 pub mod listings;
@@ -76,6 +79,7 @@ pub struct Blocks {
     files: Arc<dyn Files>,
     threads: Arc<dyn Threads>,
     cluster: Cluster,
+    limits: Arc<Limits>,
     local: Arc<LocalBlocks>,
     shipping: Option<Arc<Shipping>>,
     compactor: Option<Arc<Compactor>>,
@@ -153,6 +157,7 @@ impl Blocks {
             files: env.files.clone(),
             threads: env.threads.clone(),
             cluster: cluster.clone(),
+            limits: env.limits.clone(),
             local,
             shipping,
             compactor,

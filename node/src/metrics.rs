@@ -254,6 +254,10 @@ metrics! {
         "granary_blocks_shortened_retention",
         "Local blocks that a shorter --tsdb.retention deletes after --delete-delay"
     );
+    retention_rules_pending: Gauge = plain(
+        "granary_retention_rules_pending",
+        "Tenants whose changed retention rules erase samples after --delete-delay"
+    );
     bucket_trash: Gauge =
         bytes("granary_bucket_trash", "Blocks of deleted tenants that wait for --delete-delay");
     bucket_contested: Gauge =

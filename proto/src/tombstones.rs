@@ -17,6 +17,8 @@ pub struct Tombstone {
     pub deletion: String,
     /// A series is covered if its stored labels match all of these.
     pub matchers: Vec<Matcher>,
+    /// It is spared if it also matches one of these selectors. Only retention rules have any.
+    pub except: Vec<Vec<Matcher>>,
     /// The first deleted time, in milliseconds since 1970.
     pub start_ms: i64,
     /// The last deleted time, inclusive.
@@ -46,7 +48,7 @@ pub struct DeletedTimes(Vec<(i64, i64)>);
 impl Tombstone {
     /// A tombstone for the times from `start_ms` to `end_ms`, inclusive.
     pub fn new(deletion: &str, matchers: Vec<Matcher>, start_ms: i64, end_ms: i64) -> Tombstone {
-        Tombstone { deletion: deletion.to_owned(), matchers, start_ms, end_ms }
+        Tombstone { deletion: deletion.to_owned(), matchers, except: Vec::new(), start_ms, end_ms }
     }
 
     /// Whether it covers some of these times.
@@ -56,11 +58,33 @@ impl Tombstone {
 
     /// Whether it covers the series with these label names and values.
     pub fn matches<'l>(&self, labels: impl Iterator<Item = [&'l [u8]; 2]> + Clone) -> bool {
-        self.matchers.iter().all(|matcher| {
+        let is_met = |matcher: &Matcher| {
             let label = labels.clone().find(|[name, _]| *name == matcher.name().as_bytes());
             matcher.matches_bytes(label.map_or(&[], |[_, value]| value))
-        })
+        };
+        self.matchers.iter().all(is_met) && !self.except.iter().any(|it| it.iter().all(is_met))
     }
+
+    /// Whether it may cover a series of this selector.
+    pub fn may_match(&self, selector: &[Matcher]) -> bool {
+        self.matchers.iter().all(|matcher| outcome(selector, matcher) != Some(false))
+            && !self.except.iter().any(|spared| is_within(selector, spared))
+    }
+}
+
+/// Whether all series of a selector match, or none does; `None` if that is unknown.
+pub fn outcome(selector: &[Matcher], matcher: &Matcher) -> Option<bool> {
+    let mut same_label = selector.iter().filter(|own| own.name() == matcher.name());
+    same_label.find_map(|own| match own.op() {
+        MatchOp::Equal => Some(matcher.matches(own.value())),
+        _ if own == matcher => Some(true),
+        _ => (*own == matcher.negated()).then_some(false),
+    })
+}
+
+/// Whether all series of a selector are known to match a wider one.
+pub fn is_within(selector: &[Matcher], wider: &[Matcher]) -> bool {
+    wider.iter().all(|matcher| outcome(selector, matcher) == Some(true))
 }
 
 impl Tombstones {

@@ -26,6 +26,7 @@ mod members;
 mod migrating;
 mod model;
 mod regions;
+mod retaining;
 mod site;
 mod stored;
 mod takeovers;
@@ -163,7 +164,12 @@ impl Run {
             self.elect_servers()?;
         }
         let mut last = "";
-        for _ in 0..STEPS {
+        for number in 0..STEPS as u64 {
+            // Early in every fourth run, so that the steps of all families meet its cutoffs.
+            if seed % 4 == 3 && seed / 4 % 5 == number {
+                self.note("| retain by selector");
+                self.retain_by_selector()?;
+            }
             let drawn = steps[self.random.index(steps.len())];
             let (name, _, step) = self.sequel_of(last).unwrap_or(drawn);
             last = name;

@@ -6,7 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    ClusterState, Deletion, ForeignBlocks, GroupKey, Pair, PairKey, SeriesDeletion, StoredGroup,
+    ClusterState, Cutoffs, Deletion, ForeignBlocks, GroupKey, Pair, PairKey, SeriesDeletion,
+    StoredGroup,
 };
 
 /// A backup of the agreed state.
@@ -38,6 +39,9 @@ pub struct Backup {
     /// The deletions of series.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub series_deletions: Vec<SeriesDeletion>,
+    /// The final cutoffs of each tenant's retention rules.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub cutoffs: BTreeMap<String, Vec<Cutoffs>>,
     /// The rule groups that were created through the API.
     pub rule_groups: Vec<(GroupKey, StoredGroup)>,
     /// The names of the rule groups that come from files.
@@ -133,6 +137,7 @@ impl ClusterState {
             kept_tenants: self.deletions.kept.clone(),
             ancestors: self.records_custody().then(|| self.custody.ancestors.clone()),
             series_deletions: self.series_deletions().cloned().collect(),
+            cutoffs: self.cutoffs.backup(),
             rule_groups: of_api.into_iter().map(|(key, group)| (key, group.clone())).collect(),
             file_groups: of_files.into_iter().map(|(key, _)| key).collect(),
             retentions: self.settings.of_nodes.values().map(|node| node.bucket_retention).collect(),

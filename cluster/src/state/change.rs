@@ -6,6 +6,7 @@ use proto::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::custody::{CUSTODY_VERSION, CustodyChange};
+use super::cutoffs::{CUTOFFS_VERSION, CutoffChange};
 use super::expiry::{EXPIRY_VERSION, ExpiryChange};
 use super::pairs::{PAIRS_VERSION, PairChange, PairKey};
 use super::placements::{Assignment, PLACEMENT_VERSION, Remains};
@@ -61,6 +62,8 @@ pub enum Change {
     Expiry(ExpiryChange),
     /// Changes the terms of an HA pair.
     Pair(PairKey, PairChange),
+    /// Changes a tenant's retention by selector.
+    Cutoffs(String, CutoffChange),
     /// Has no tag of its own, so its bytes are those that earlier releases write and read.
     #[serde(untagged)]
     Command(Command),
@@ -78,7 +81,9 @@ impl Change {
                 SERIES_DELETIONS_VERSION
             }
             Change::Restore { part, .. } if matches!(**part, Part::Pairs(_)) => PAIRS_VERSION,
+            Change::Restore { part, .. } if matches!(**part, Part::Cutoffs(..)) => CUTOFFS_VERSION,
             Change::NextGeneration { .. } | Change::Restore { .. } => 7,
+            Change::Cutoffs(..) => CUTOFFS_VERSION,
             Change::DeleteSeries(change) => change.version(),
             Change::SwitchDomain { .. } => ZONES_VERSION,
             Change::Place { .. } | Change::ReportRemains { .. } => PLACEMENT_VERSION,
@@ -100,6 +105,7 @@ impl Change {
             Change::ReportRemains { remains, .. } => remains.tenants.len() * TENANT_BYTES,
             Change::DeleteSeries(change) => change.bytes(),
             Change::Expiry(change) => change.bytes(),
+            Change::Cutoffs(_, change) => change.bytes(),
             Change::Command(command) => command.rule_bytes(),
         }
     }
@@ -123,6 +129,7 @@ impl fmt::Display for Change {
             // Its selectors may be secrets.
             Change::DeleteSeries(_) => f.write_str("DeleteSeries"),
             Change::Expiry(_) => f.write_str("Expiry"),
+            Change::Cutoffs(tenant, _) => write!(f, "Cutoffs of {tenant}"),
             Change::Pair(key, _) => write!(f, "Pair of {}", key.tenant()),
             Change::Command(command) => command.fmt(f),
         }
@@ -161,6 +168,10 @@ impl ClusterState {
                 Answer::Done
             }
             Change::Expiry(change) => self.change_expiry(change),
+            Change::Cutoffs(tenant, change) => {
+                self.change_cutoffs(tenant, change);
+                Answer::Done
+            }
             Change::Pair(key, change) => self.change_pair(key, change),
             Change::Command(command) => self.apply(index, command),
         };

@@ -228,7 +228,9 @@ impl ClusterState {
                 self.custody.begin_run(*run, self.generation(), *found);
                 // Nobody could undo a deletion since the last heartbeat.
                 if let Some(last_ms) = self.generation_ms() {
-                    self.series_deletions.pause(last_ms.max(self.delays_from_ms()), *time_ms);
+                    let from_ms = last_ms.max(self.delays_from_ms());
+                    self.series_deletions.pause(from_ms, *time_ms);
+                    self.cutoffs.postpone(|ms| ms.saturating_add((time_ms - from_ms).max(0)));
                 }
             }
             CustodyChange::BeginRun { .. } => {}
@@ -261,7 +263,9 @@ impl ClusterState {
     pub(super) fn restart_delays(&mut self, time_ms: i64, delay_ms: i64) {
         self.custody.delays_from_ms = Some(time_ms);
         self.expiry.withdraw();
-        self.series_deletions.postpone(time_ms.saturating_add(delay_ms));
+        let until_ms = time_ms.saturating_add(delay_ms);
+        self.series_deletions.postpone(until_ms);
+        self.cutoffs.postpone(|final_ms| final_ms.max(until_ms));
     }
 
     /// Makes queries read the bucket for all samples that were accepted until a time.

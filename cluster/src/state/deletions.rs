@@ -182,6 +182,7 @@ impl ClusterState {
             if deletion.number == number && deletion.ended_ms.is_none() {
                 deletion.ended_ms = Some(time_ms);
                 self.series_deletions.forget_tenant(tenant, i64::MAX);
+                self.cutoffs.forget_tenant(tenant);
             }
         }
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    Answer, Backup, ClusterState, Deletion, DeletionPhase, ForeignBlocks, GROUP_BYTES_MAX,
+    Answer, Backup, ClusterState, Cutoffs, Deletion, DeletionPhase, ForeignBlocks, GROUP_BYTES_MAX,
     GroupKey, Loss, Pair, PairKey, SERIES_DELETION_BYTES_MAX, SeriesDeletion, StoredGroup, Times,
 };
 
@@ -79,6 +79,9 @@ pub struct Begin {
     /// The deleted tenants of the backup.
     deleted: BTreeSet<String>,
     ancestors: BTreeSet<String>,
+    /// The tenants for which the backup has cutoffs.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    with_cutoffs: BTreeSet<String>,
 }
 
 /// A piece of a backup that fits into one entry of the log.
@@ -86,6 +89,8 @@ pub struct Begin {
 pub enum Part {
     /// Comes first, so that nothing that the later parts bring back shows deleted samples.
     SeriesDeletions(Vec<SeriesDeletion>),
+    /// The same holds for these.
+    Cutoffs(String, Vec<Cutoffs>),
     /// Acknowledged samples of these times may be missing from the disks.
     Loss(Times),
     /// Takes the place of that from version 10 on.
@@ -110,6 +115,8 @@ impl Part {
         let deletions = backup.map_or(&[][..], |backup| &backup.series_deletions);
         let chunks = deletions.chunks(GROUP_BYTES_MAX / SERIES_DELETION_BYTES_MAX);
         let mut parts = Vec::from_iter(chunks.map(|some| Part::SeriesDeletions(some.to_vec())));
+        let cutoffs = backup.into_iter().flat_map(|backup| backup.cutoffs.clone());
+        parts.extend(cutoffs.map(|(tenant, all)| Part::Cutoffs(tenant, all)));
         parts.push(Part::Loss(lost));
         if let Some(backup) = backup {
             parts.push(Part::Settings {
@@ -166,6 +173,11 @@ impl Part {
                             .flat_map(|it| it.deletions.keys())
                             .cloned()
                             .collect(),
+                        with_cutoffs: backup
+                            .iter()
+                            .flat_map(|it| it.cutoffs.keys())
+                            .cloned()
+                            .collect(),
                         ancestors: backup.and_then(|it| it.ancestors.clone()).unwrap_or_default(),
                     });
                 }
@@ -177,7 +189,11 @@ impl Part {
 
     pub fn bytes(&self) -> usize {
         match self {
-            Part::Begin(begin) => (begin.deleted.len() + begin.ancestors.len()) * ITEM_BYTES_MAX,
+            Part::Begin(begin) => {
+                (begin.deleted.len() + begin.ancestors.len() + begin.with_cutoffs.len())
+                    * ITEM_BYTES_MAX
+            }
+            Part::Cutoffs(_, all) => all.iter().map(Cutoffs::bytes).sum(),
             Part::Loss(_) | Part::End => 0,
             Part::SeriesDeletions(all) => all.iter().map(|one| ITEM_BYTES_MAX + one.bytes()).sum(),
             Part::Settings { deletions, .. } => deletions.len() * ITEM_BYTES_MAX,
@@ -287,6 +303,8 @@ impl ClusterState {
                 let wins = backup_wins && takeover.is_some();
                 all.iter().for_each(|saved| self.series_deletions.restore(index, saved, wins));
             }
+            Part::Cutoffs(..) if journal::planted!("restore-forgets-cutoffs") => {}
+            Part::Cutoffs(tenant, all) => self.cutoffs.restore(tenant, all),
             Part::Loss(times) => self.distrust_disks(index, *times, true),
             Part::Begin(begin) => self.begin_restore(index, begin, takeover),
             Part::Settings { foreign_blocks, owns_foreign, deletions, kept } => {
@@ -338,6 +356,7 @@ impl ClusterState {
             return self.claim_bucket(index);
         }
         self.distrust_disks(index, begin.lost, !is_claim);
+        self.cutoffs.keep_only(&begin.with_cutoffs);
         self.custody.inherited_list = Some((index, begin.source.clone()));
         self.custody.ancestors.extend(begin.ancestors.iter().cloned());
         self.restart_delays(begin.lost.to_ms, begin.delay_ms);

@@ -16,6 +16,7 @@ use super::{ClusterState, ForeignBlocks};
 mod corrections;
 mod places;
 
+pub(super) use corrections::not_after;
 pub use corrections::{Correction, REVISION_LABEL};
 
 pub(super) const SERIES_DELETIONS_VERSION: u32 = 8;

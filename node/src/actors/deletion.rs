@@ -63,6 +63,10 @@ impl Periodic for DeletionActor {
             tracing::error!(%error, "the bucket could not be searched for deleted series; retrying");
             pause = RETRY;
         }
+        if let Err(error) = self.0.blocks.move_cutoffs().await {
+            tracing::warn!(%error, "retention rules have not advanced; retrying");
+            pause = RETRY;
+        }
         Ok(pause)
     }
 }

@@ -5,6 +5,7 @@ use super::Services;
 use super::erasure::DiskErasure;
 use super::periodic::{Passed, Periodic};
 use crate::blocks::compactor::Rounds;
+use crate::blocks::cutoffs::DiskExpiry;
 use crate::blocks::jobs::Retries;
 
 #[derive(Clone)]
@@ -15,6 +16,7 @@ pub(super) struct State {
     on_disk: Retries,
     in_bucket: Rounds,
     erasure: DiskErasure,
+    expiry: DiskExpiry,
 }
 
 impl Periodic for MergeActor {
@@ -28,6 +30,7 @@ impl Periodic for MergeActor {
             state.in_bucket.run(compactor, *sync_interval, metrics).await;
         }
         blocks.merge_on_disk(&mut state.on_disk, *sync_interval, metrics).await;
+        blocks.expire_series_on_disk(&mut state.expiry, *sync_interval, metrics).await;
         Ok(*sync_interval)
     }
 }

@@ -26,6 +26,7 @@ use crate::config::{CompactMode, NodeConfig, millis};
 use crate::env::Env;
 use crate::tenants::limits_file::Limits;
 
+mod cutoffs;
 mod expiring;
 mod hiding;
 mod rounds;
@@ -118,7 +119,7 @@ impl Compactor {
         NodeSettings::bucket_retention_of(self.retention_checksum(), self.delete_delay)
     }
 
-    fn retention_checksum(&self) -> u64 {
+    pub(super) fn retention_checksum(&self) -> u64 {
         self.limits.retention_checksum(self.retention)
     }
 
@@ -189,6 +190,7 @@ impl Compactor {
         let found = state.findings_in_bucket_of(self.cluster.node_id()).into_iter();
         let mut erasure = Erasure::default();
         erasure.blocks = found.flat_map(|found| &found.blocks).flat_map(|id| id.parse()).collect();
+        erasure.expired = self.last_round.lock().with_expired.keys().copied().collect();
         erasure.delay_ms = millis(self.kept_min);
         let confirmed = state.confirmation().into_iter().flat_map(|it| &it.blocks);
         erasure.confirmed = confirmed.flat_map(|id| id.parse()).collect();
@@ -272,12 +274,12 @@ impl Compactor {
     }
 
     /// Only the cost depends on the choice: a job that runs twice does no harm.
-    fn is_own(&self, job: &Job) -> bool {
+    fn is_own(&self, tenant: &str, start_ms: i64) -> bool {
         let own = self.cluster.node_id();
         let live = self.cluster.lease().live();
         let state = self.cluster.state();
         let shares = !self.shipping.is_private();
         let able = state.compactors().filter(|id| *id == own || shares && live.contains(id));
-        able.max_by_key(|id| job.weight(id.0)) == Some(own)
+        able.max_by_key(|id| Job::weight_at(tenant, start_ms, id.0)) == Some(own)
     }
 }

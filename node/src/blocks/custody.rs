@@ -97,6 +97,10 @@ impl Custody<'_> {
             Obstacle::Flushing => {
                 (state.flush_wanted(cluster.node_id()).is_some(), "a flush is under way")
             }
+            Obstacle::RefusedLimits => (
+                state.job_troubles().any(|(_, it)| it.refuses_limits),
+                "a node refuses its limits file",
+            ),
             Obstacle::Loss => {
                 (state.ring_with(cluster.node_id())?.loss.is_some(), "samples may be lost")
             }

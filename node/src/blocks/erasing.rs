@@ -31,8 +31,6 @@ pub(crate) use bucket::BucketSearch;
 
 /// Most blocks that a report names for one cause.
 const NAMED_MAX: usize = 3;
-/// The checksum of the bucket's retention on a node without a bucket.
-const NO_RETENTION: u64 = 0;
 
 /// The final deletions of one state of the cluster.
 pub(crate) struct Erasures {
@@ -147,6 +145,7 @@ impl Blocks {
         let state = self.cluster.state();
         let own = state.tombstones(tenant.as_str(), Effect::Erased);
         let mut all = own.map(|tombstones| tombstones.all().to_vec()).unwrap_or_default();
+        all.extend(self.cutoffs_after(meta));
         let must_clear = state.must_clear(self.cluster.node_id(), tenant.as_str());
         if let Some(end_ms) = state.spared_after_ms(tenant.as_str()).filter(|_| must_clear) {
             let any = Matcher::equal(METRIC_NAME, "").negated();
@@ -176,28 +175,9 @@ impl Blocks {
             }
         }
         for (meta, found) in affected {
-            let (ulid, damaged) = (meta.ulid, self.damaged_blocks());
-            if damaged.contains(&ulid) || self.local.meta(ulid).is_none() {
-                continue;
-            }
-            // The result stands in for the block only if the bucket has that.
-            let waits = self.shipping.iter().any(|shipping| shipping.waiting().contains(&ulid));
-            if waits || self.custody().check::<Replace>().is_err() {
-                remnants.add(found, ulid, "not rewritten before the node's uploads are finished");
-                continue;
-            }
-            // If only the removal has failed, each new rewrite would take more of the disk.
-            let earlier = clean.iter().find(|it| !damaged.contains(&it.ulid) && covers(it, &meta));
-            let rewritten = match earlier {
-                Some(result) => self.replace(result.ulid, vec![ulid]).await,
-                None => self.merge(vec![meta]).await,
-            };
-            metrics.count_job("disk", rewritten.is_ok());
-            if let Err(error) = rewritten {
-                tracing::error!(block = %ulid, %error, "deleted series could not be erased");
-            }
-            if self.local.meta(ulid).is_some() {
-                remnants.add(found, ulid, "the rewrite failed (see the node's log)");
+            let ulid = meta.ulid;
+            if let Err(why) = self.rewrite(meta, &clean, metrics).await {
+                remnants.add(found, ulid, why);
             }
         }
         for (tenant, tombstones) in &erasures.tombstones {
@@ -220,6 +200,37 @@ impl Blocks {
             }
         }
         Ok(remnants)
+    }
+
+    /// Replaces a block by one without its deleted and expired samples, or says why it stays.
+    /// `clean` are blocks that have none.
+    pub(super) async fn rewrite(
+        self: &Arc<Self>,
+        meta: Arc<BlockMeta>,
+        clean: &[Arc<BlockMeta>],
+        metrics: &Metrics,
+    ) -> Result<(), &'static str> {
+        let ulid = meta.ulid;
+        let damaged = self.damaged_blocks();
+        if damaged.contains(&ulid) || self.local.meta(ulid).is_none() {
+            return Ok(());
+        }
+        // The result stands in for the block only if the bucket has that.
+        let waits = self.shipping.iter().any(|shipping| shipping.waiting().contains(&ulid));
+        if waits || self.custody().check::<Replace>().is_err() {
+            return Err("not rewritten before the node's uploads are finished");
+        }
+        // If only the removal has failed, each new rewrite would take more of the disk.
+        let earlier = clean.iter().find(|it| !damaged.contains(&it.ulid) && covers(it, &meta));
+        let rewritten = match earlier {
+            Some(result) => self.replace(result.ulid, vec![ulid]).await,
+            None => self.merge(vec![meta]).await,
+        };
+        metrics.count_job("disk", rewritten.is_ok());
+        if let Err(error) = rewritten {
+            tracing::error!(block = %ulid, %error, "deleted series could not be erased");
+        }
+        self.local.meta(ulid).map_or(Ok(()), |_| Err("the rewrite failed (see the node's log)"))
     }
 
     /// The deletions after a log entry whose samples a block has; `None` if it is damaged or gone.
@@ -286,11 +297,23 @@ impl Blocks {
         cached.map(|deletion| deletion.id.clone()).collect()
     }
 
+    /// Of the retentions that all nodes must share.
+    pub(super) fn retention_checksum(&self) -> u64 {
+        match &self.compactor {
+            Some(compactor) => compactor.retention_checksum(),
+            None => self.limits.retention_rules().1,
+        }
+    }
+
     /// How long a deletion can be undone: `--delete-delay`, or the longest one of all nodes.
     pub(crate) fn undo_delay_ms(&self) -> i64 {
         crate::config::millis(match &self.compactor {
             Some(compactor) => compactor.agreed_delete_delay(),
-            None => self.cluster.state().longest_delete_delay(NO_RETENTION).max(self.delete_delay),
+            None => self
+                .cluster
+                .state()
+                .longest_delete_delay(self.retention_checksum())
+                .max(self.delete_delay),
         })
     }
 
@@ -298,7 +321,7 @@ impl Blocks {
     pub(crate) fn reported_retention(&self) -> u64 {
         match &self.compactor {
             Some(compactor) => compactor.reported_retention(),
-            None => NodeSettings::bucket_retention_of(NO_RETENTION, self.delete_delay),
+            None => NodeSettings::bucket_retention_of(self.retention_checksum(), self.delete_delay),
         }
     }
 

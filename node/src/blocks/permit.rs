@@ -36,6 +36,8 @@ pub(crate) enum Obstacle {
     Flushing,
     /// The hashring has a loss that no operator has accepted.
     Loss,
+    /// A node refuses its limits file, which may be meant to correct a retention.
+    RefusedLimits,
 }
 
 /// The markers in the bucket that a node reads afresh for a permit.
@@ -93,6 +95,12 @@ table! {
     Replace: Nothing, [Flushing];
     /// Remove local blocks after `--tsdb.retention`.
     Expire: Nothing, [NoLease, NoBucket, LostList, Unshared, StaleList];
+    /// Propose or withdraw the cutoffs of retention rules, which only changes what queries show.
+    HideExpired: Nothing, [NoLease, NoBucket, Foreign, Behind, Uncompared];
+    MakeCutoffsFinal: OwnMarker, [NoLease, NoBucket, Foreign, Behind, Uncompared, Watching,
+        Contested, RefusedLimits];
+    /// Leave expired series out of a block. Final cutoffs hold only for their own bucket.
+    EraseExpired: Nothing, [NoLease, NoBucket, Foreign, Behind, Uncompared];
 }
 
 /// Shows that the table has just allowed an action.
@@ -169,6 +177,15 @@ mod tests {
             let found = actions.map(|refusal| if refusal(facts).is_some() { '-' } else { '+' });
             assert_eq!(String::from_iter(found), expected.replace(' ', ""), "{accident}");
         }
+    }
+
+    #[test]
+    fn a_cutoff_can_be_withdrawn_while_it_may_not_become_final() {
+        for fact in [Watching, Contested, RefusedLimits] {
+            assert_eq!(refusal::<MakeCutoffsFinal>(&[fact]), Some(fact));
+            assert_eq!(refusal::<HideExpired>(&[fact]), None);
+        }
+        assert_eq!(refusal::<EraseExpired>(&[Behind]), Some(Behind));
     }
 
     #[test]

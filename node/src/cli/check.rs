@@ -21,7 +21,10 @@ pub(super) fn files(config: &Config) -> Result<Arc<Limits>, String> {
         return Err(reason);
     }
     let (retentions, _) = files.limits.retentions(config.compact.retention());
-    for text in retention::warnings(&retentions, config.tsdb.retention, config.compact.delete_delay)
+    let typos =
+        retention::warnings(&retentions, config.tsdb.retention, config.compact.delete_delay);
+    for text in
+        [typos, retention::overruled(&retentions, &files.limits.retention_rules().0)].concat()
     {
         tracing::warn!("{text}");
     }

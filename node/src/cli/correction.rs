@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches};
-use cluster::state::{REVISION_LABEL, SeriesDeletion};
+use cluster::state::{Backup, REVISION_LABEL};
 use journal::files::OsFiles;
 use proto::{Labels, STALE_NAN_BITS, TenantName};
 use serde::Deserialize;
@@ -25,6 +25,7 @@ use super::import::Scratch;
 use super::times::seconds;
 use super::{CliError, notation, print};
 use crate::backfill::{HOUR_MS, date};
+use crate::blocks::backup::SavedBackup;
 
 const EXAMPLES_MAX: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
@@ -100,7 +101,7 @@ impl Begun {
             if pauses == 10 {
                 eprintln!("waiting for the cluster's backup, which takes a minute after a restart");
             }
-            let saved = saved_deletions(bucket, cluster).await?;
+            let saved = saved_state(bucket, cluster).await?.series_deletions;
             if saved.iter().any(|it| it.staged_revision() == Some(&self.revision)) {
                 return Ok(());
             }
@@ -110,14 +111,10 @@ impl Begun {
     }
 }
 
-/// The deletions of series in a cluster's last backup.
-pub(super) async fn saved_deletions(
-    bucket: &Bucket,
-    cluster: &str,
-) -> Result<Vec<SeriesDeletion>, StorageError> {
-    let backup = ClusterRecord::Backup.read::<serde_json::Value>(bucket.store().as_ref(), cluster);
-    let saved = backup.await?.unwrap_or_default()["state"]["series_deletions"].take();
-    Ok(serde_json::from_value(saved).unwrap_or_default())
+/// A cluster's last backup.
+pub(super) async fn saved_state(bucket: &Bucket, cluster: &str) -> Result<Backup, StorageError> {
+    let backup = ClusterRecord::Backup.read::<SavedBackup>(bucket.store().as_ref(), cluster);
+    Ok(backup.await?.map(|saved| saved.state).unwrap_or_default())
 }
 
 impl Scope<'_> {

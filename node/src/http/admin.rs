@@ -296,6 +296,8 @@ impl AdminEdge {
         }
         let shortened = self.blocks.shortened_on_disk();
         self.metrics.blocks_cut_off.set(shortened.map_or(0, |it| it.amount.bytes as i64));
+        let pending = self.cluster.state().shortening_cutoffs().count();
+        self.metrics.retention_rules_pending.set(pending as i64);
         self.refresh_rings(&view);
         self.refresh_files();
         self.metrics.ready.set(i64::from(self.readiness.check().is_ok()));

@@ -110,6 +110,10 @@ impl OperatorFiles {
         config.check_logins(!clients.users.is_empty())?;
         let limits = Limits::open(&config.receive.limits_file)?;
         let limits = limits.deduplicating(&config.query.replica_labels)?;
+        let tenant_label = &config.receive.tenant_label;
+        let added = [tenant_label.clone(), format!("exported_{tenant_label}")];
+        let limits =
+            limits.showing(config.external_labels.keys().cloned().chain(added).collect())?;
         let files = OperatorFiles {
             tls,
             clients,

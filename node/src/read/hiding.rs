@@ -1,4 +1,4 @@
-//! Hides the samples of deleted series from all readers.
+//! Hides the samples of deleted and expired series from all readers.
 //!
 //! The node that evaluates a query removes them from what the sources return. So it does not matter
 //! what a source knows of a deletion, or which disk it was restored from.
@@ -112,12 +112,18 @@ impl Fanout {
         effect: Effect,
     ) -> Result<(Answer<Vec<PackedSeries>>, Changed), ReadError> {
         // Before the read: a deletion may be done by its end, and have left what was read.
-        let mut tombstones = self.tombstones(selection, effect);
+        let tombstones = self.tombstones(selection, effect);
         let unlisted = self.unlisted_correction(selection, &tombstones)?;
         let Answer { parts, mut warnings } = self.stored_series(selection).await?;
         warnings.extend(unlisted);
+        let mut tombstones = Vec::from_iter(tombstones);
+        // After the read, since a source may have erased more meanwhile. Label calls ignore cutoffs
+        // to stay fast.
+        if effect == Effect::Hidden {
+            tombstones.extend(self.sources.views.cutoffs(selection));
+        }
         tombstones
-            .retain(|tenant, own| parts.iter().flatten().any(|part| part.may_match(tenant, own)));
+            .retain(|(tenant, own)| parts.iter().flatten().any(|part| part.may_match(tenant, own)));
         let (mut parts, changed) = if tombstones.is_empty() {
             (parts, Changed::new())
         } else if parts.iter().all(|part| is_small(part, &self.slot)) {
@@ -248,7 +254,7 @@ impl Fanout {
 
 fn hide(
     mut parts: Parts,
-    tombstones: &TenantTombstones,
+    tombstones: &[(TenantName, Arc<Tombstones>)],
     selection: &Selection,
 ) -> Result<(Parts, Changed), ReadError> {
     let mut changed = Changed::new();

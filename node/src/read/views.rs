@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster::state::{Effect, LostDisk};
 use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState, WallClock};
 use proto::{Matcher, NodeId, TenantName};
+use storage::Selection;
 use storage::erase::TenantTombstones;
 
 use super::sources::{ReadView, RingReplicas, TenantView, TimeRange, Views};
@@ -103,6 +104,18 @@ impl Views for ClusterViews {
 
     fn tombstones(&self, tenants: &[Matcher], effect: Effect) -> TenantTombstones {
         self.0.state().all_tombstones(effect, |name| tenants.iter().all(|it| it.matches(name)))
+    }
+
+    fn cutoffs(&self, selection: &Selection) -> TenantTombstones {
+        let Selection { tenants, matchers, start_ms, .. } = selection;
+        // A read of downsampled data includes neighbouring windows.
+        let start_ms = start_ms.saturating_sub(86_400_000);
+        let state = self.0.state();
+        let own = state.cutoffs(|name| tenants.iter().all(|it| it.matches(name)));
+        let near = own.filter(|(_, cutoffs)| {
+            cutoffs.all().iter().any(|it| it.end_ms >= start_ms && it.may_match(matchers))
+        });
+        near.filter_map(|(name, it)| Some((TenantName::new(name).ok()?, it.clone()))).collect()
     }
 
     fn corrected_ms(&self, tenant: &TenantName, times: TimeRange) -> Option<i64> {

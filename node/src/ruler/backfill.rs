@@ -32,6 +32,7 @@ use crate::tenants::stored_group::unpack;
 use crate::tenants::users::{Caller, Tenants};
 use crate::tracking::Origin;
 
+mod cutoffs;
 mod gaps;
 mod order;
 mod part;
@@ -292,6 +293,7 @@ impl Ruler {
                 it.id
             )
         }));
+        cutoffs::check(&state, definition, sources.as_ref(), rules, plan);
         let kept_ms = sources.as_ref().and_then(|it| shortest_raw_ms(it, &reader.retentions));
         let oldest_ms = self.now_ms().zip(kept_ms).map(|(now_ms, kept_ms)| now_ms - kept_ms);
         plan.missing.extend(oldest_ms.filter(|ms| read.start_ms < *ms).map(|oldest_ms| {

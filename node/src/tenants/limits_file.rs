@@ -19,7 +19,7 @@ use super::otlp_file::on_or_off;
 use super::pair_settings::PairSettings;
 use super::query_limits::{Cores, QueryLimits};
 use super::relabel_file::RelabelFile;
-use super::retention::{RetentionSection, TenantRetentions};
+use super::retention::{RetentionRules, RetentionSection, TenantRetentions};
 use super::rule_limits::{RuleLimits, RulesSection};
 use crate::config::read_file;
 use crate::config::yaml::{self, by_name, count, or_default};
@@ -39,6 +39,8 @@ pub struct Limits {
     relabel_file: RelabelFile,
     /// `--query.replica-label`, if it is known.
     replica_labels: Option<Vec<String>>,
+    /// The labels that queries add to stored series.
+    added_labels: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -282,13 +284,21 @@ impl Limits {
 
     /// From now on, each `ha_replica_label` must be among these labels of `--query.replica-label`.
     pub(crate) fn deduplicating(self, replica_labels: &[String]) -> Result<Limits, String> {
-        let limits = Limits { replica_labels: Some(replica_labels.to_vec()), ..self };
-        let checked = limits.check_pairs(&limits.current.read());
-        checked.map_err(|why| format!("{}: {why}", limits.flag()))?;
-        Ok(limits)
+        Limits { replica_labels: Some(replica_labels.to_vec()), ..self }.checked()
     }
 
-    fn check_pairs(&self, table: &Table) -> Result<(), String> {
+    /// From now on, no retention rule may match these labels.
+    pub(crate) fn showing(self, added_labels: Vec<String>) -> Result<Limits, String> {
+        Limits { added_labels, ..self }.checked()
+    }
+
+    fn checked(self) -> Result<Limits, String> {
+        self.check_labels(&self.current.read()).map_err(|why| format!("{}: {why}", self.flag()))?;
+        Ok(self)
+    }
+
+    fn check_labels(&self, table: &Table) -> Result<(), String> {
+        table.retentions.check_labels(&self.added_labels)?;
         let of_queries = self.replica_labels.as_deref();
         table.pairs.default.check(of_queries).map_err(|why| format!("write.default: {why}"))?;
         table.pairs.tenants.iter().try_for_each(|(tenant, own)| {
@@ -345,7 +355,7 @@ impl Limits {
     /// What is wrong with it. Then the old limits stay.
     pub fn replace(&self, text: String) -> Result<(), String> {
         let table = parse(text)?;
-        self.check_pairs(&table)?;
+        self.check_labels(&table)?;
         *self.current.write() = Arc::new(table);
         Ok(())
     }
@@ -394,6 +404,12 @@ impl Limits {
     /// That checksum alone.
     pub(crate) fn retention_checksum(&self, default: Retention) -> u64 {
         self.current.read().retentions.checksum(default)
+    }
+
+    /// The retention rules, and their share of that checksum.
+    pub(crate) fn retention_rules(&self) -> (Arc<RetentionRules>, u64) {
+        let retentions = &self.current.read().retentions;
+        (retentions.rules.clone(), retentions.rules_checksum)
     }
 
     /// The limits of a tenant's rules.

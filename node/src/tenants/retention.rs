@@ -1,18 +1,26 @@
 //! The section `retention` of the limits file: how long the bucket keeps a tenant's blocks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::state::RetentionRule;
 use proto::TenantName;
 use query::functions::rfc3339;
 use serde::Deserialize;
+use serde_json::json;
 use storage::bucket::compaction::{Retention, Retentions};
 use storage::survey::Amount;
 
 use super::by_tenant::ByTenant;
 use crate::config::value::duration_text;
-use crate::config::yaml::by_name;
+use crate::config::yaml::{by_name, or_default};
 use crate::config::{millis, retention};
+
+pub(crate) mod by_selector;
+
+/// The retention rules of each tenant that has some.
+pub(crate) type RetentionRules = BTreeMap<String, Vec<RetentionRule>>;
 
 /// A shorter `--delete-delay` gets a warning if anything expires.
 const DELETE_DELAY_SAFE_MIN: Duration = Duration::from_secs(60 * 60);
@@ -30,6 +38,8 @@ struct Entry {
     resolution_raw: Option<String>,
     resolution_5m: Option<String>,
     resolution_1h: Option<String>,
+    #[serde(deserialize_with = "or_default")]
+    by_selector: Vec<by_selector::Entry>,
 }
 
 /// What the file says of raw, 5m and 1h blocks, in milliseconds.
@@ -38,11 +48,22 @@ pub(super) struct TenantRetentions {
     /// The default is always empty: the flags give it.
     times: ByTenant<[Option<i64>; 3]>,
     checksum: u64,
+    pub rules: Arc<RetentionRules>,
+    /// Of those alone, and 0 without any. Nodes without a bucket compare it.
+    pub rules_checksum: u64,
+    /// The labels that they match, with a line for each.
+    labels: BTreeMap<String, u64>,
 }
 
 impl RetentionSection {
     pub(super) fn parse(self) -> Result<TenantRetentions, String> {
+        let mut rules = RetentionRules::new();
+        let mut labels = BTreeMap::new();
         let times = ByTenant::parse([None; 3], self.tenants, |name, entry, _| {
+            for (line, rule) in by_selector::parse(entry.by_selector)? {
+                labels.extend(rule.label_names().map(|label| (label.to_owned(), line)));
+                rules.entry(name.to_owned()).or_default().push(rule);
+            }
             let texts = [entry.resolution_raw, entry.resolution_5m, entry.resolution_1h];
             let mut times = [None; 3];
             for (time_ms, text) in times.iter_mut().zip(texts) {
@@ -54,11 +75,24 @@ impl RetentionSection {
             Ok(times)
         })?;
         let each = times.tenants.iter().map(|(name, times)| checksum_of(name.as_str(), *times));
-        Ok(TenantRetentions { checksum: each.fold(0, u64::wrapping_add), times })
+        let of_rules = rules.iter().map(|it| checksum_of(&json!(it).to_string(), [None; 3]));
+        let rules_checksum = of_rules.fold(0, u64::wrapping_add);
+        let checksum = each.fold(rules_checksum, u64::wrapping_add);
+        Ok(TenantRetentions { checksum, times, rules: rules.into(), rules_checksum, labels })
     }
 }
 
 impl TenantRetentions {
+    /// A rule that should keep series by a label that only queries add would match none of them.
+    pub(super) fn check_labels(&self, added: &[String]) -> Result<(), String> {
+        added.iter().find_map(|name| self.labels.get_key_value(name)).map_or(Ok(()), |(name, line)| {
+            Err(format!(
+                "line {line}: a retention rule cannot match the label {name}, which queries add \
+                 and series do not store"
+            ))
+        })
+    }
+
     /// With the flags' `default` where the file is silent.
     pub(super) fn over(&self, default: Retention) -> Retentions {
         let tenants = self.times.tenants.iter().map(|(name, [raw, five_minutes, hour])| {
@@ -134,6 +168,22 @@ pub(crate) fn warnings(
         ));
     }
     texts
+}
+
+/// A sentence for each tenant whose blocks expire before one of its rules has run out.
+pub(crate) fn overruled(retentions: &Retentions, rules: &RetentionRules) -> Vec<String> {
+    let each = rules.iter().filter_map(|(tenant, rules)| {
+        let kept_ms = retentions.of(&TenantName::new(tenant).ok()?).longest_ms();
+        let days = rules.iter().filter_map(RetentionRule::days).max()?;
+        (i64::from(days) * 86_400_000 > kept_ms).then(|| {
+            format!(
+                "a retention rule of tenant {tenant} asks for {days}d, but all its samples are \
+                 deleted after {}: raise the tenant's retention",
+                time_text(kept_ms)
+            )
+        })
+    });
+    each.collect()
 }
 
 /// The name of each resolution, and how long it is kept; `i64::MAX` for ever.

@@ -140,7 +140,9 @@ impl Run {
             Ok(_) => Ok(Some(command.blocks)),
             // Other steps leave deletions pending, and only downsampled blocks of some days.
             Err(why)
-                if [KILLED, "downsampled", "can be undone"].iter().any(|it| why.contains(it)) =>
+                if [KILLED, "downsampled", "can be undone", "a retention rule"]
+                    .iter()
+                    .any(|it| why.contains(it)) =>
             {
                 Ok(None)
             }

@@ -1,5 +1,6 @@
 //! Queries every node, and compares the responses with the model.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use serde_json::Value;
 
 use super::client::Call;
 use super::judging::{Points, has_warned, judge, judge_matrix};
-use super::model::{Expected, Fate, Shown};
+use super::model::{Expected, Fate, Owner, Shown};
 use super::{Result, Run, TENANTS};
 use crate::Violation;
 use crate::client::percent_encoded;
@@ -136,8 +137,16 @@ impl Run {
             Question::History => (Points::DailySums, None, 0..HISTORY_END_MS),
             Question::Users(tenant) => {
                 let Expected { needed, allowed } = self.expected(tenant, 0..i64::MAX, restriction);
-                let [needed, allowed] =
+                let [needed, mut allowed]: [BTreeSet<_>; 2] =
                     [needed, allowed].map(|all| all.into_iter().map(|it| it.scrape.user).collect());
+                // Label calls ignore retention rules.
+                let model = &self.model;
+                let expired = model.samples.keys().filter(|it| {
+                    let is_wanted =
+                        tenant.or(restriction).is_none_or(|own| it.owner == Owner::Tenant(own));
+                    is_wanted && model.is_cut_off(it) && !model.is_deleted(it)
+                });
+                allowed.extend(expired.map(|sample| sample.scrape.user.clone()));
                 let found = response["data"].as_array().into_iter().flatten();
                 let found = found.filter_map(Value::as_str).map(str::to_owned).collect();
                 return judge(&found, [&needed, &allowed], has_warned(response));

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use proto::Labels;
 
+use super::retaining::Cutoffs;
+
 pub const REPLICA_LABEL: &str = "prometheus_replica";
 /// The servers of an HA pair.
 pub const PAIR: &[Option<u8>] = &[Some(0), Some(1)];
@@ -135,6 +137,7 @@ pub struct Model {
     pub deletions: Vec<Deletion>,
     /// By the selector of a correction, the deletion that its undo brings.
     pub revisions: BTreeMap<String, Deletion>,
+    pub cutoffs: Option<Cutoffs>,
     pub adoption: Adoption,
     /// By tenant and name. `false` for a removed one, which old disks may bring back.
     pub rule_groups: BTreeMap<(String, String), bool>,
@@ -153,6 +156,15 @@ impl Model {
 
     pub fn is_deleted(&self, sample: &Sample) -> bool {
         self.deletions.iter().any(|deletion| deletion.covers(sample))
+    }
+
+    pub fn is_cut_off(&self, sample: &Sample) -> bool {
+        self.cutoffs.is_some_and(|cutoffs| cutoffs.covers(sample))
+    }
+
+    /// Deleted or past its retention rule, whether or not it is erased yet.
+    pub fn is_hidden(&self, sample: &Sample) -> bool {
+        self.is_deleted(sample) || self.is_cut_off(sample)
     }
 
     /// Deletes the `old` samples, and shows those that were `hidden`.
@@ -183,11 +195,12 @@ impl Model {
         });
         let gone = Vec::from_iter(gone.map(|(sample, fate)| (sample.clone(), *fate)));
         for (sample, fate) in gone {
-            let is_whole = fate == Fate::InBucket && !self.is_deleted(&sample);
+            let is_whole = fate == Fate::InBucket && !self.is_hidden(&sample);
             self.samples.remove(&sample);
             self.buried.insert(sample, if is_whole { fate } else { Fate::Unsure });
         }
         self.deletions.retain(|deletion| deletion.tenant != tenant);
+        self.cutoffs.take_if(|cutoffs| cutoffs.tenant == tenant);
         self.rule_groups.retain(|(of, _), _| of != tenant);
     }
 
@@ -224,7 +237,7 @@ impl Model {
             let Some(tenant) = tenant.filter(|it| only.is_none_or(|only| only == *it)) else {
                 continue;
             };
-            if times.contains(&sample.scrape.time_ms) && !self.is_deleted(sample) {
+            if times.contains(&sample.scrape.time_ms) && !self.is_hidden(sample) {
                 let shown = Shown { tenant: tenant.to_owned(), scrape: sample.scrape.clone() };
                 expected.needed.extend((*fate != Fate::Unsure).then(|| shown.clone()));
                 expected.allowed.insert(shown);

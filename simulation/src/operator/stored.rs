@@ -43,7 +43,7 @@ pub fn judge_blocks(
             Some(block) if is_gone(sample, *fate) => {
                 return Err(Violation::new("I41", format!("block {block} still has {sample:?}")));
             }
-            None if *fate == Fate::InBucket && !model.is_deleted(sample) => {
+            None if *fate == Fate::InBucket && !model.is_hidden(sample) => {
                 return Err(Violation::new("I37", format!("no block has {sample:?}")));
             }
             _ => {}

@@ -297,7 +297,7 @@ impl BlockReader {
         if self.index.has_deleted(tombstone, &self.labels).await? {
             return Ok(true);
         }
-        if resolution_ms == 0 {
+        if resolution_ms == 0 || tombstone.end_ms >= self.meta.max_time.saturating_sub(1) {
             return Ok(false);
         }
         // The index does not show how far back the first window of a chunk reaches.

@@ -61,7 +61,7 @@ pub struct Rules {
 /// The kind of a job that rewrites a block without its deleted samples.
 const ERASE: &str = "erase";
 
-/// The blocks to which the usual delete delay does not apply.
+/// The blocks that are rewritten, and those to which the usual delete delay does not apply.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Erasure {
@@ -73,6 +73,8 @@ pub struct Erasure {
     pub confirmed: BTreeSet<Ulid>,
     /// Whether expired blocks stay for now, however old their marks are.
     pub keeps_expired: bool,
+    /// Blocks with series past their retention. They are rewritten, but keep the usual delay.
+    pub expired: BTreeSet<Ulid>,
 }
 
 /// A piece of work on the blocks of one tenant.
@@ -134,8 +136,13 @@ impl Job {
 
     /// A node's claim to the job: the node with the highest one does it.
     pub fn weight(&self, node: u64) -> u128 {
-        let range = self.start_ms.div_euclid(RANGE_MS);
-        let key = [self.tenant.as_bytes(), &range.to_le_bytes()].concat();
+        Job::weight_at(&self.tenant, self.start_ms, node)
+    }
+
+    /// The same for any job on a tenant's blocks from this time on.
+    pub fn weight_at(tenant: &str, start_ms: i64, node: u64) -> u128 {
+        let range = start_ms.div_euclid(RANGE_MS);
+        let key = [tenant.as_bytes(), &range.to_le_bytes()].concat();
         SeriesId::of(&key, node).0
     }
 }

@@ -55,6 +55,11 @@ impl ListedBlock {
         !self.has_meta || may_have(tombstone, self.min_time, self.max_time, self.resolution_ms)
     }
 
+    /// From its first time until after its last one.
+    pub fn times_ms(&self) -> std::ops::Range<i64> {
+        self.min_time..self.max_time
+    }
+
     /// Why it is still there. `is_mixed` says whether it is one of the
     /// [`mixed_blocks`](super::compaction::mixed_blocks).
     pub fn obstacle(&self, owns_foreign: bool, is_mixed: bool) -> Obstacle {

@@ -1,5 +1,6 @@
 //! Jobs merge, downsample and expire the blocks of a bucket, and answers stay the same.
 
+mod by_selector;
 mod copies;
 mod deletion;
 mod disk;

@@ -36,7 +36,7 @@ pub enum Correction {
 
 /// Matches all series except those of the revisions that began after a time. No state has to list
 /// them, so a state from before a correction does not erase it either.
-pub(super) fn not_after(time_ms: i64) -> Option<Matcher> {
+pub(in crate::state) fn not_after(time_ms: i64) -> Option<Matcher> {
     const DIGITS: &str = "0123456789abcdef";
     let time = format!("{:0TIME_DIGITS$x}", time_ms.max(0));
     let later = time.char_indices().filter_map(|(at, digit)| {

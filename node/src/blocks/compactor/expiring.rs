@@ -10,6 +10,7 @@ use query::functions::rfc3339;
 use storage::bucket::RemovalRules;
 use storage::bucket::compaction::{Job, Retentions};
 use storage::survey::{Confirmable, ExpiredBlocks, Shortening, ShorteningStage};
+use ulid::Ulid;
 
 use super::Compactor;
 use crate::config::millis;
@@ -25,6 +26,8 @@ const WARNINGS_MAX: usize = 10;
 #[derive(Default)]
 pub(super) struct LastRound {
     pub shortenings: Vec<Shortening>,
+    /// The blocks with series past their retention rule, and the end of each.
+    pub with_expired: BTreeMap<Ulid, i64>,
     /// See [`JobTrouble::errors`].
     pub errors: BTreeMap<String, String>,
 }

@@ -15,6 +15,7 @@ use ulid::Ulid;
 use super::expiring::ExpiryReport;
 use super::{Compactor, Plan};
 use crate::blocks::agreed::leased_ms;
+use crate::blocks::expired::ExpiredSeries;
 use crate::blocks::jobs::{JobKey, ROUND_MAX, Retries};
 use crate::blocks::permit::{Permit, RunJob};
 use crate::env::run_blocking;
@@ -37,6 +38,7 @@ pub(crate) struct Rounds {
     idle: Option<String>,
     retries: Retries,
     expiry: ExpiryReport,
+    searched: ExpiredSeries,
     /// How often blocks have failed for their content.
     failures: BTreeMap<Ulid, u32>,
     /// The last error of each job that waits for another attempt.
@@ -63,6 +65,7 @@ impl Rounds {
         if changed_ms.is_some_and(|at_ms| !listings.request_list_since(at_ms)) {
             return;
         }
+        compactor.search_expired(&mut self.searched).await;
         let plan = match prepare(compactor, &mut self.expiry, metrics).await {
             Ok(plan) => plan,
             Err(why) => {
@@ -77,7 +80,8 @@ impl Rounds {
             }
         };
         self.idle = None;
-        let own: Vec<&Job> = plan.jobs.iter().filter(|job| compactor.is_own(job)).collect();
+        let own: Vec<&Job> =
+            plan.jobs.iter().filter(|job| compactor.is_own(&job.tenant, job.start_ms)).collect();
         metrics.compaction_backlog.set(own.len() as i64);
         self.retries.keep(own.iter().map(|job| key_of(job)));
         if self.retries.is_empty() {
@@ -204,7 +208,7 @@ async fn run_one(
     let context = JobContext { bucket, place, rules: Rules { now_ms, ..rules.clone() }, ulid };
     let job = job.clone();
     let tombstones = compactor.cluster.state().tombstones(&job.tenant, Effect::Erased);
-    let tombstones = tombstones.unwrap_or_default();
-    let running = async move { run_erasing(&job, &context, tombstones.all()).await };
+    let tombstones = [tombstones.unwrap_or_default().all(), &compactor.cutoffs_of(&job)].concat();
+    let running = async move { run_erasing(&job, &context, &tombstones).await };
     compactor.resources.on_own_thread(running).await?
 }

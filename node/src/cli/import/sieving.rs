@@ -13,7 +13,7 @@ use storage::objstore::Bucket;
 use super::ClusterRules;
 use crate::backfill::{HOUR_MS, date};
 use crate::cli::admin::Question;
-use crate::cli::correction::{Scope, saved_deletions};
+use crate::cli::correction::{Scope, saved_state};
 use crate::cli::times::{seconds, time_ms};
 use crate::cli::{CliError, notation};
 
@@ -113,9 +113,12 @@ pub(super) async fn plain(
     };
     if let [cluster] = &clusters[..] {
         // The importer warns of a backup that cannot be read.
-        let saved = saved_deletions(bucket, cluster).await.unwrap_or_default();
-        let own = saved.iter().filter(|it| it.tenant == tenant.as_str() && it.has(Effect::Hidden));
+        let saved = saved_state(bucket, cluster).await.unwrap_or_default();
+        let all = saved.series_deletions.iter();
+        let own = all.filter(|it| it.tenant == tenant.as_str() && it.has(Effect::Hidden));
         sieve.deleted = own.flat_map(|deletion| deletion.tombstones()).collect();
+        let cutoffs = saved.cutoffs.get(tenant.as_str()).into_iter().flatten();
+        sieve.deleted.extend(cutoffs.flat_map(|cutoffs| cutoffs.tombstones()));
     }
     sieve
 }
@@ -135,11 +138,14 @@ pub(super) fn review(sifted: &Sifted, warn: &mut dyn FnMut(String)) -> Result<()
         return Ok(());
     }
     let ids = Vec::from_iter(sifted.deletions.iter().take(NAMES_MAX).cloned()).join(", ");
-    let advice = "see `granary series ls`. To show them, import them with --replace";
+    let advice = "see `granary series ls` and the limits file. To show them, remove any such rule, \
+        and import them with --replace";
     if !sifted.has_visible {
-        return Err(format!("the deletions {ids} hide all imported samples: {advice}"));
+        return Err(format!(
+            "the deletions or retention rules {ids} hide all imported samples: {advice}"
+        ));
     }
-    warn(format!("the deletions {ids} hide some imported samples: {advice}"));
+    warn(format!("the deletions or retention rules {ids} hide some imported samples: {advice}"));
     Ok(())
 }
 

@@ -9,10 +9,12 @@ use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 
 pub(super) fn warnings(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
-    let Some(compactor) = edge.blocks.compactor() else {
-        return Vec::from_iter(edge.blocks.shortened_on_disk().map(|it| it.warning()));
+    let names_tenants = edge.enforced_header(request).is_none();
+    let of_blocks = match edge.blocks.compactor() {
+        Some(compactor) => compactor.retention_warnings(names_tenants),
+        None => Vec::from_iter(edge.blocks.shortened_on_disk().map(|it| it.warning())),
     };
-    compactor.retention_warnings(edge.enforced_header(request).is_none())
+    [of_blocks, edge.blocks.cutoff_warnings(names_tenants)].concat()
 }
 
 /// Responds with what has expired. Without `dry_run` the nodes then delete it.

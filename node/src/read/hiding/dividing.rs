@@ -3,8 +3,8 @@
 //! Indexes answer such parts without loading the deleted series, which may be millions. Only what
 //! cannot be told apart by matchers and times is read series by series.
 
-use proto::tombstones::{Tombstone, Tombstones};
-use proto::{MatchOp, Matcher};
+use proto::Matcher;
+use proto::tombstones::{Tombstone, Tombstones, outcome};
 use storage::Selection;
 
 /// Each matcher that divides costs a read, so of deletions with more only the newest one divides.
@@ -34,20 +34,9 @@ pub(super) fn divide(selection: Selection, tombstones: &Tombstones) -> Divided {
     divided
 }
 
-/// Whether all selected series match, or none does; `None` if that is unknown.
-fn outcome(selection: &Selection, matcher: &Matcher) -> Option<bool> {
-    let same_label = selection.matchers.iter().filter(|own| own.name() == matcher.name());
-    same_label.into_iter().find_map(|own| match own.op() {
-        MatchOp::Equal => Some(matcher.matches(own.value())),
-        _ if own == matcher => Some(true),
-        _ => (*own == matcher.negated()).then_some(false),
-    })
-}
-
 fn may_cover<'t>(selection: &Selection, tombstones: &[&'t Tombstone]) -> Vec<&'t Tombstone> {
     let near = tombstones.iter().filter(|it| it.overlaps(selection.start_ms, selection.end_ms));
-    let open = near.filter(|it| it.matchers.iter().all(|m| outcome(selection, m) != Some(false)));
-    open.copied().collect()
+    near.filter(|it| it.may_match(&selection.matchers)).copied().collect()
 }
 
 fn with(selection: &Selection, matchers: impl IntoIterator<Item = Matcher>) -> Selection {
@@ -68,7 +57,7 @@ impl Divided {
             return self.mixed.extend(all.gates().map(|gate| with(&labels, [gate.clone()])));
         }
         for matcher in &first.matchers {
-            match outcome(&selection, matcher) {
+            match outcome(&selection.matchers, matcher) {
                 Some(true) => {}
                 Some(false) => return self.add(selection, rest),
                 None => {
@@ -94,7 +83,7 @@ impl Divided {
 mod tests {
     use proptest::collection::vec;
     use proptest::prelude::*;
-    use proto::Labels;
+    use proto::{Labels, MatchOp};
 
     use super::*;
 

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 24] = [
+pub const BUGS: [Bug; 26] = [
     bug(
         "G87",
         "rollback-goes-unnoticed",
@@ -170,5 +170,19 @@ pub const BUGS: [Bug; 24] = [
         "the undo of a correction only brings the old samples back",
         &["I41"],
         "the new samples show beside them",
+    ),
+    bug(
+        "G149",
+        "cutoffs-are-final-at-once",
+        "changed retention rules skip the delete delay",
+        &["I37"],
+        "a withdrawn typo has erased samples",
+    ),
+    bug(
+        "G150",
+        "restore-forgets-cutoffs",
+        "a restore leaves out the cutoffs of retention rules",
+        &["I41"],
+        "expired samples show where their blocks are not rewritten",
     ),
 ];

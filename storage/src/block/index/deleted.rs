@@ -1,5 +1,6 @@
 //! Finds the series that a tombstone matches.
 
+use proto::Matcher;
 use proto::tombstones::Tombstone;
 
 use super::{Found, Index, SeriesEntry};
@@ -29,8 +30,30 @@ impl Index {
         of_all: &[(String, String)],
         mut visit: impl FnMut(u32, &SeriesEntry) -> bool,
     ) -> Result<(), StorageError> {
+        let mut spared = Vec::new();
+        for selector in &tombstone.except {
+            let visited = self.visit_selected(selector, of_all, |id, _| {
+                spared.push(id);
+                true
+            });
+            visited.await?;
+            spared.sort_unstable();
+            spared.dedup();
+        }
+        let visited = self.visit_selected(&tombstone.matchers, of_all, |id, series| {
+            spared.binary_search(&id).is_ok() || visit(id, series)
+        });
+        visited.await
+    }
+
+    async fn visit_selected(
+        &self,
+        selector: &[Matcher],
+        of_all: &[(String, String)],
+        mut visit: impl FnMut(u32, &SeriesEntry) -> bool,
+    ) -> Result<(), StorageError> {
         let mut matchers = Vec::new();
-        for matcher in &tombstone.matchers {
+        for matcher in selector {
             match of_all.iter().find(|(name, _)| name == matcher.name()) {
                 Some((_, value)) if !matcher.matches(value) => return Ok(()),
                 Some(_) => {}

@@ -191,7 +191,8 @@ impl<'p, 'a> Planner<'p, 'a> {
 
     /// Plans a rewrite of each block with deleted samples, unless a merge is about to drop them.
     fn erase(&mut self, blocks: &[&Member<'_>]) {
-        let affected = blocks.iter().filter(|m| self.erasure.blocks.contains(&m.block.ulid));
+        let due = [&self.erasure.blocks, &self.erasure.expired];
+        let affected = blocks.iter().filter(|m| due.iter().any(|it| it.contains(&m.block.ulid)));
         for member in affected.filter(|m| m.block.no_compact.is_none() && !m.is_beyond_proof()) {
             let block = member.block;
             let mut merges = self.jobs.iter().filter(|job| {

@@ -20,7 +20,7 @@ use crate::read::{ReadError, Staged};
 /// The times of a series' samples, and whether each is a stale marker.
 type Times = [(i64, bool)];
 
-/// Old values with no marker or long pause between them. All their times would need too much memory.
+/// Old values with no marker or long pause in between. All their times would take too much memory.
 #[derive(Debug)]
 struct Stretch {
     first_ms: i64,

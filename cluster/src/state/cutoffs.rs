@@ -1,0 +1,275 @@
+//! Retention by selector; see docs/dev/adr/0065.
+//!
+//! New cutoffs are *pending* at first: they hide samples, and can be withdrawn. Only *final* ones
+//! let samples be erased, and they never move back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, OnceLock};
+
+use proto::tombstones::{Tombstone, Tombstones};
+use serde::{Deserialize, Serialize};
+
+use super::ClusterState;
+
+mod rules;
+#[cfg(test)]
+mod tests;
+
+use rules::DAY_MS;
+pub use rules::{Cutoffs, RetentionRule};
+
+pub(super) const CUTOFFS_VERSION: u32 = 11;
+/// Most bytes of a tenant's rules. All its final cutoffs must fit into one entry of the log.
+pub const RETENTION_RULES_BYTES_MAX: usize = 16 << 10;
+/// Each took the delete delay to become final, so the samples of older ones are long erased.
+const FINAL_MAX: usize = 16;
+/// The next day of the same rules waits only until every node hides it.
+const ROUTINE_DELAY_MS: i64 = 60_000;
+
+/// Cutoffs that only hide samples so far.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PendingCutoffs {
+    cutoffs: Cutoffs,
+    /// Cluster time when they become final.
+    pub final_ms: i64,
+    /// The positions of the rules that expire more than the passing days would.
+    shorter: Vec<usize>,
+}
+
+/// A change of a tenant's cutoffs. Each may be applied twice without harm.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum CutoffChange {
+    /// Replaces the pending ones.
+    Propose(PendingCutoffs),
+    /// Drops the pending ones.
+    Withdraw,
+    /// Makes the pending ones final, unless they or a node's rules have changed meanwhile.
+    Finalize {
+        /// Their [`PendingCutoffs::final_ms`].
+        final_ms: i64,
+        /// The checksum of the retentions that all nodes must have reported.
+        checksum: u64,
+    },
+}
+
+/// What the leader knows when it decides on cutoffs.
+#[derive(Clone, Copy, Debug, Default)]
+#[non_exhaustive]
+pub struct CutoffTerms {
+    /// Of its own retentions.
+    pub checksum: u64,
+    /// Cluster time, milliseconds since 1970.
+    pub now_ms: i64,
+    /// The same by a clock that never jumps ahead.
+    pub guarded_ms: i64,
+    /// The delete delay.
+    pub delay_ms: i64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct TenantCutoffs(BTreeMap<String, Arc<OfTenant>>);
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct OfTenant {
+    /// The oldest first. Earlier rules stay, because any disk may come back with their samples.
+    finals: Vec<Cutoffs>,
+    pending: Option<PendingCutoffs>,
+    /// Without and with the pending ones.
+    #[serde(skip)]
+    tombstones: [OnceLock<Arc<Tombstones>>; 2],
+}
+
+impl PartialEq for OfTenant {
+    fn eq(&self, other: &OfTenant) -> bool {
+        self.finals == other.finals && self.pending == other.pending
+    }
+}
+
+impl Eq for OfTenant {}
+
+impl PendingCutoffs {
+    /// The rules that are new or shorter, or have lost an exception.
+    pub fn shorter_rules(&self) -> impl Iterator<Item = &RetentionRule> {
+        self.shorter.iter().filter_map(|at| self.cutoffs.rules.get(*at))
+    }
+}
+
+impl CutoffChange {
+    pub(super) fn bytes(&self) -> usize {
+        match self {
+            CutoffChange::Propose(pending) => pending.cutoffs.bytes(),
+            CutoffChange::Withdraw | CutoffChange::Finalize { .. } => 0,
+        }
+    }
+}
+
+impl OfTenant {
+    fn tombstones(&self, with_pending: bool) -> &Arc<Tombstones> {
+        self.tombstones[usize::from(with_pending)].get_or_init(|| {
+            let pending = self.pending.iter().filter(|_| with_pending).map(|it| &it.cutoffs);
+            let all = Vec::from_iter(self.finals.iter().chain(pending).cloned());
+            let each = all.iter().enumerate().flat_map(|(number, own)| {
+                own.beyond(&all[number + 1..]).filter_map(|at| own.tombstone(at))
+            });
+            Arc::new(Tombstones::new(each.collect()))
+        })
+    }
+
+    fn next(
+        &self,
+        rules: &[RetentionRule],
+        terms: CutoffTerms,
+        is_agreed: bool,
+    ) -> Option<CutoffChange> {
+        let CutoffTerms { checksum, now_ms, guarded_ms, delay_ms } = terms;
+        // One from the future was proposed under a wrong clock.
+        let same = self
+            .pending
+            .as_ref()
+            .filter(|it| it.cutoffs.rules == rules && it.cutoffs.day * DAY_MS <= now_ms);
+        if let Some(&PendingCutoffs { final_ms, .. }) = same {
+            let is_due = is_agreed && final_ms <= guarded_ms;
+            return is_due.then_some(CutoffChange::Finalize { final_ms, checksum });
+        }
+        let last = self.finals.last();
+        let is_current = last.map_or(rules.is_empty(), |last| {
+            last.rules == rules && (rules.is_empty() || guarded_ms < (last.day + 1) * DAY_MS)
+        });
+        if is_current || !is_agreed {
+            return self.pending.as_ref().map(|_| CutoffChange::Withdraw);
+        }
+        let cutoffs = Cutoffs::at(rules, guarded_ms);
+        // They stand still during a delay. A longer jump may come from a wrong clock.
+        let usual = last.filter(|last| cutoffs.day - last.day <= delay_ms / DAY_MS + 2);
+        let usual = usual.map(|last| Cutoffs::at(&last.rules, guarded_ms));
+        let shorter = Vec::from_iter(cutoffs.beyond(usual.as_slice()));
+        let mut wait_ms =
+            if shorter.is_empty() { delay_ms.min(ROUTINE_DELAY_MS) } else { delay_ms };
+        if journal::planted!("cutoffs-are-final-at-once") {
+            wait_ms = 0;
+        }
+        let final_ms = now_ms.saturating_add(wait_ms);
+        Some(CutoffChange::Propose(PendingCutoffs { cutoffs, final_ms, shorter }))
+    }
+
+    fn apply(&mut self, change: &CutoffChange) {
+        match change {
+            CutoffChange::Propose(pending) => self.pending = Some(pending.clone()),
+            CutoffChange::Withdraw => self.pending = None,
+            CutoffChange::Finalize { final_ms, .. } => {
+                let Some(due) = self.pending.take_if(|it| it.final_ms == *final_ms) else { return };
+                let new = [due.cutoffs];
+                self.finals.retain(|earlier| earlier.beyond(&new).next().is_some());
+                self.finals.iter_mut().for_each(|it| _ = it.ended_ms.get_or_insert(*final_ms));
+                self.finals.extend(new);
+                self.finals.drain(..self.finals.len().saturating_sub(FINAL_MAX));
+            }
+        }
+    }
+}
+
+impl TenantCutoffs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn edit(&mut self, tenant: &str, edit: impl FnOnce(&mut OfTenant)) {
+        let before = self.0.remove(tenant).unwrap_or_default();
+        let finals = before.finals.clone();
+        let mut own = OfTenant { finals, pending: before.pending.clone(), ..OfTenant::default() };
+        edit(&mut own);
+        if own != OfTenant::default() {
+            self.0.insert(tenant.to_owned(), Arc::new(own));
+        }
+    }
+
+    /// Pending cutoffs are left out. The limits file brings them back, with a whole delay.
+    pub(super) fn backup(&self) -> BTreeMap<String, Vec<Cutoffs>> {
+        let with_finals = self.0.iter().filter(|(_, own)| !own.finals.is_empty());
+        with_finals.map(|(tenant, own)| (tenant.clone(), own.finals.clone())).collect()
+    }
+
+    /// Final cutoffs belong to a bucket. Those of another history must not erase this one.
+    pub(super) fn restore(&mut self, tenant: &str, finals: &[Cutoffs]) {
+        self.edit(tenant, |own| {
+            own.finals = finals.to_vec();
+            own.pending = None;
+        });
+    }
+
+    pub(super) fn keep_only(&mut self, tenants: &BTreeSet<String>) {
+        self.0.retain(|tenant, _| tenants.contains(tenant));
+    }
+
+    pub(super) fn forget_tenant(&mut self, tenant: &str) {
+        self.0.remove(tenant);
+    }
+
+    pub(super) fn postpone(&mut self, final_ms: impl Fn(i64) -> i64) {
+        let waiting = self.0.iter().filter(|(_, own)| own.pending.is_some());
+        for tenant in Vec::from_iter(waiting.map(|(tenant, _)| tenant.clone())) {
+            self.edit(&tenant, |own| {
+                own.pending.iter_mut().for_each(|it| it.final_ms = final_ms(it.final_ms));
+            });
+        }
+    }
+}
+
+impl ClusterState {
+    /// What readers must not see of each tenant that is `wanted` and has cutoffs.
+    pub fn cutoffs(
+        &self,
+        wanted: impl Fn(&str) -> bool,
+    ) -> impl Iterator<Item = (&str, &Arc<Tombstones>)> {
+        let own = self.cutoffs.0.iter().filter(move |(tenant, _)| wanted(tenant));
+        own.map(|(tenant, own)| (tenant.as_str(), own.tombstones(true)))
+    }
+
+    /// What may be erased from a tenant's block that ends before `max_time`. A block that reaches
+    /// beyond a cutoff waits, or it would be rewritten every day.
+    pub fn final_cutoffs(
+        &self,
+        tenant: &str,
+        max_time: i64,
+    ) -> impl Iterator<Item = &Tombstone> + use<'_> {
+        let all = self.cutoffs.0.get(tenant).into_iter().flat_map(|it| it.tombstones(false).all());
+        all.filter(move |tombstone| max_time <= tombstone.end_ms + 1)
+    }
+
+    /// Whether any tenant has cutoffs.
+    pub fn has_cutoffs(&self) -> bool {
+        !self.cutoffs.is_empty()
+    }
+
+    /// The tenants' pending cutoffs that shorten a retention.
+    pub fn shortening_cutoffs(&self) -> impl Iterator<Item = (&str, &PendingCutoffs)> {
+        let all = self.cutoffs.0.iter();
+        let pending = all.filter_map(|(tenant, own)| Some((&**tenant, own.pending.as_ref()?)));
+        pending.filter(|(_, pending)| !pending.shorter.is_empty())
+    }
+
+    /// The next step of each tenant towards these rules.
+    pub fn next_cutoffs(
+        &self,
+        rules: &BTreeMap<String, Vec<RetentionRule>>,
+        terms: CutoffTerms,
+    ) -> Vec<(String, CutoffChange)> {
+        let is_agreed = self.version >= CUTOFFS_VERSION && self.agrees_on_retention(terms.checksum);
+        let tenants = BTreeSet::from_iter(rules.keys().chain(self.cutoffs.0.keys()));
+        let each = tenants.into_iter().filter_map(|tenant| {
+            let own = self.cutoffs.0.get(tenant).cloned().unwrap_or_default();
+            let rules = rules.get(tenant).map_or(&[][..], Vec::as_slice);
+            Some((tenant.clone(), own.next(rules, terms, is_agreed)?))
+        });
+        each.collect()
+    }
+
+    pub(super) fn change_cutoffs(&mut self, tenant: &str, change: &CutoffChange) {
+        match change {
+            CutoffChange::Finalize { checksum, .. } if !self.agrees_on_retention(*checksum) => {}
+            _ => self.cutoffs.edit(tenant, |own| own.apply(change)),
+        }
+    }
+}
