@@ -43,6 +43,7 @@ mod status;
 mod tenant;
 mod times;
 mod translate;
+mod usage;
 mod vmalert;
 mod zone;
 
@@ -116,6 +117,7 @@ fn run(
         }
         ("compare", arguments) => finish(compare::run(arguments, wall_clock_ms())),
         ("export", arguments) => finish(export::run(arguments, wall_clock_ms)),
+        ("usage", arguments) => finish(usage::run(arguments, wall_clock_ms())),
         ("query", arguments) => finish(query::run(arguments, wall_clock_ms())),
         ("import", arguments) => finish(import::run(arguments, wall_clock_ms)),
         (name, arguments) => finish(text_of(name, arguments).and_then(|text| print(&text))),

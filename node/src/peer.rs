@@ -8,4 +8,5 @@ pub(crate) mod reports;
 mod rpc;
 pub mod service;
 mod short;
+mod usage;
 mod writes;

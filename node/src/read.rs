@@ -52,6 +52,7 @@ pub mod sources;
 pub mod stored;
 pub(crate) mod switches;
 pub(crate) mod twins;
+pub(crate) mod usage;
 pub(crate) mod views;
 mod wire;
 mod workspace;

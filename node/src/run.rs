@@ -74,7 +74,7 @@ pub struct Node {
     servers: Vec<Box<dyn HttpServing>>,
     thanos: Option<ThanosServer>,
     fatal: mpsc::UnboundedReceiver<String>,
-    /// They fetch keys and watch endpoints, and end when this is dropped.
+    /// They fetch keys, watch endpoints and save read statistics, and end when this is dropped.
     _tasks: JoinSet<()>,
 }
 
@@ -199,7 +199,10 @@ impl Node {
             tracing::warn!("requests were still in flight after --http-grace-period");
         }
         self.readiness.close();
-        self.actors.stop(grace).await;
+        let parts = &self.querier.parts;
+        let saved = reading::save_reads(&parts.metrics, &parts.blocking);
+        // A disk that hangs must not keep the node from stopping.
+        let _ = tokio::join!(self.actors.stop(grace), tokio::time::timeout(grace, saved));
         tracing::info!("stopped");
     }
 }
@@ -296,6 +299,7 @@ impl Start {
         let owned = Arc::new(OwnedQuota::new(quota.clone(), &cluster));
         head.limit_tenants(owned.clone());
         self.show_limits();
+        self.keep_reads(&mut tasks).await;
         let (lanes, readers) = self.lanes(&head).unzip();
         if lanes.is_some() {
             cluster.share_limits(Arc::new(Usage { quota: quota.clone(), head: head.clone() }));

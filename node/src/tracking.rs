@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use crate::scope::TenantScope;
 pub(crate) use active::{ActiveQuery, Metered, Tracked};
 use active::{Entry, LogBudget};
-use reads::{MetricReads, ReadsReport};
+use reads::{MetricReads, ReadsReport, TenantReads};
 use top::{TopQueries, TopQuery};
 
 /// Longer texts are cut off.
@@ -90,6 +90,7 @@ pub(crate) enum Question {
     Top { filter: Filter, age: Duration },
     Cancel { id: String, user: String },
     Reads,
+    ReadsByTenant,
 }
 
 /// A node's response to a [`Question`].
@@ -101,6 +102,7 @@ pub(crate) struct Report {
     pub active_total: usize,
     pub top: Vec<TopQuery>,
     pub reads: ReadsReport,
+    pub tenant_reads: TenantReads,
 }
 
 /// What the node's configuration decides.
@@ -210,6 +212,9 @@ impl Tracker {
                 report.top = top::leaders(top::summed(wanted));
             }
             Question::Cancel { id, user } => report.active.extend(self.cancel(scope, id, user)),
+            Question::ReadsByTenant => {
+                report.tenant_reads = self.reads.by_tenant(scope, self.settings().started_ms);
+            }
             Question::Reads => report.reads = self.reads.report(scope, self.settings().started_ms),
         }
         report

@@ -77,7 +77,7 @@ pub struct ReadOptions {
 
 /// An open block, on a disk or in memory. Its calls block.
 pub struct Block {
-    reader: BlockReader,
+    pub(crate) reader: BlockReader,
 }
 
 impl Block {

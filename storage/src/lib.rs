@@ -18,6 +18,7 @@ pub mod series;
 pub mod shards;
 pub mod survey;
 pub mod timeline;
+pub mod usage;
 
 pub use budget::{Budget, SharedMemory};
 pub use error::StorageError;

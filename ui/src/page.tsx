@@ -11,11 +11,12 @@ import { Alerts } from './views/alerts';
 import { Blocks } from './views/blocks';
 import { Cardinality } from './views/cardinality';
 import { Cluster } from './views/cluster';
+import { Usage } from './views/costs';
 import { Flags } from './views/flags';
 import { Queries } from './views/queries';
 import { Tenants } from './views/tenants';
 
-const VIEWS = { Graph, Alerts, Cluster, Tenants, Queries, Cardinality, Blocks, Flags };
+const VIEWS = { Graph, Alerts, Cluster, Tenants, Queries, Cardinality, Usage, Blocks, Flags };
 const NAMES = Object.keys(VIEWS) as (keyof typeof VIEWS)[];
 
 /** Only the end of the path counts, since any prefix may stand before it. */

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { editor, needChromium, rows, withBrowser, withPage } from './browser.mjs';
 import { until, write } from './nodes.mjs';
-import { checkAccess, look, MARKUP, open, useFreshPage } from './views.mjs';
+import { checkAccess, follow, look, MARKUP, open, shown, useFreshPage } from './views.mjs';
 
 const BASE = process.env.BASE_URL;
 const NATIVE = 'sum(rate(rpc_duration_seconds[5m]))';
@@ -302,6 +302,34 @@ const cases = {
       await open(page, `${BASE}/${view}`);
       await checkAccess(page, view);
     }
+  },
+
+  async 'usage has a chart, sorts, finds unused metrics and previews a rule'(page) {
+    const column = (number) => page.locator(`.costs td:nth-child(${number})`).allInnerTexts();
+    const after = async (step) => {
+      await Promise.all([page.waitForResponse(/status\/usage/), step()]);
+      return shown(page);
+    };
+    await fetch(`${BASE}/api/v1/query?query=up`);
+    await until('there are blocks', async () =>
+      /Bytes per day/.test(await open(page, `${BASE}/usage?tenant=a&limit=1000`)),
+    );
+    assert.ok((await page.locator('.columns div div:visible').count()) > 0);
+    await review(page, 'usage');
+    const byBytes = await column(2);
+    await after(() => page.getByLabel('Sort by').selectOption('name'));
+    assert.notDeepEqual(await column(2), byBytes);
+    assert.deepEqual(await column(2), [...byBytes].sort());
+    await after(() => page.getByText('Only unused').click());
+    assert.ok(byBytes.includes('up') && !(await column(2)).includes('up'));
+    assert.deepEqual([...new Set(await column(7))], ['unused']);
+    await follow(page, page.locator('.costs .series a').first());
+    const preview = await after(() => page.getByLabel('Preview').selectOption('drop'));
+    assert.match(preview, /would save .* a day[^]*action: drop/);
+    await review(page, 'usage-preview');
+    await open(page, `${BASE}/usage?by=tenant`);
+    assert.ok((await column(1)).includes('b'));
+    assert.match(await open(page, `${BASE}/usage?selector={`), /invalid parameter/);
   },
 
   async 'label text stays text'(page) {

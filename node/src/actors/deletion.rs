@@ -215,6 +215,8 @@ async fn clear_tenants(
     blocks.mail.purge(Purge::Tenants(tenants.to_vec())).await?;
     blocks.trim_spared(tenants).await?;
     tenants.iter().for_each(|tenant| services.metrics.forget_tenant(tenant));
+    let tracker = services.metrics.tracker.clone();
+    run_blocking(&*services.threads, move || tracker.reads.save()).await?;
     Ok(())
 }
 

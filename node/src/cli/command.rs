@@ -40,7 +40,7 @@ pub fn granary() -> Command {
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
         .subcommands([super::series::command(), super::queries::command(), super::pairs::command()])
         .subcommands([super::rules::command(), super::import::command(), super::compare::command()])
-        .subcommands([super::export::command(), super::query::command()])
+        .subcommands([super::export::command(), super::query::command(), super::usage::command()])
         .subcommands([super::retention::command(), super::snapshot::command()])
         .subcommands(super::login::commands())
         .subcommands([pre_stop(), config(), completions(), version()])

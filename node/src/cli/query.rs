@@ -147,13 +147,16 @@ fn table(rows: Vec<[String; 3]>) -> String {
 fn csv(rows: Vec<[String; 3]>) -> String {
     let mut text = format!("{}\n", HEADINGS.join(","));
     for row in rows {
-        let cells = row.map(|cell| match cell.contains([',', '"', '\r', '\n']) {
-            true => format!("\"{}\"", cell.replace('"', "\"\"")),
-            false => cell.trim_start_matches('+').to_owned(),
-        });
-        text += &format!("{}\n", cells.join(","));
+        text += &format!("{}\n", row.map(csv_cell).join(","));
     }
     text
+}
+
+pub(super) fn csv_cell(cell: String) -> String {
+    match cell.contains([',', '"', '\r', '\n']) {
+        true => format!("\"{}\"", cell.replace('"', "\"\"")),
+        false => cell.trim_start_matches('+').to_owned(),
+    }
 }
 
 #[cfg(test)]

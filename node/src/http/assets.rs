@@ -8,13 +8,14 @@ use actix_web::{HttpMessage, HttpRequest, HttpResponse, Route, guard, web};
 const POLICY: &str = "default-src 'self'; style-src 'self' 'unsafe-inline'; img-src 'self' data:; \
                       base-uri 'none'; frame-ancestors 'self'; form-action 'self'";
 
-const VIEWS: [&str; 9] = [
+const VIEWS: [&str; 10] = [
     "/graph",
     "/query",
     "/cluster",
     "/tenants",
     "/queries",
     "/cardinality",
+    "/usage",
     "/blocks",
     "/alerts",
     "/flags",

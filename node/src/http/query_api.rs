@@ -28,6 +28,7 @@ mod request;
 pub(crate) mod rules;
 pub(crate) mod rules_config;
 pub(crate) mod status;
+pub(crate) mod usage;
 
 /// The API, shared by all workers of the HTTP port.
 pub struct QueryApi {
@@ -75,6 +76,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/status/walreplay", web::get().to(status::replayed))
         .route("/status/tsdb", web::get().to(cardinality::tsdb))
         .route("/status/metric_names_stats", web::get().to(metric_reads::show))
+        .route("/status/usage", web::get().to(usage::show))
         .route("/status/config", web::get().to(status::config))
         .route("/status/flags", web::get().to(status::flags))
         .default_service(web::to(unrouted));

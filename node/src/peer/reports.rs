@@ -23,6 +23,7 @@ use ulid::Ulid;
 use super::client::{client_of, reads_client_of};
 use crate::metrics::Metrics;
 use crate::read::TenantScope;
+use crate::read::usage::Meter;
 use crate::tracking::{Question, Report};
 
 /// Time limit for the report of a peer.
@@ -36,6 +37,7 @@ pub(crate) struct Reporter {
     pub cluster: Cluster,
     pub head: Arc<Head>,
     pub local: Arc<LocalBlocks>,
+    pub meter: Arc<Meter>,
     /// The local blocks that wait for their upload; `None` without a bucket.
     pub waiting: Box<dyn Fn() -> Option<Vec<Ulid>> + Send + Sync>,
     pub groups: GroupsOf,
@@ -139,12 +141,28 @@ impl Reporter {
         client_of: fn(&Cluster, NodeId) -> Option<C>,
         send: impl Fn(C, ReportRequest) -> F,
     ) -> Gathered<T> {
+        self.gather_within(PEER_DEADLINE, scope, own, client_of, send).await
+    }
+
+    pub(super) async fn gather_within<
+        C: Clone,
+        T,
+        F: Future<Output = Result<Response<T>, Status>>,
+    >(
+        &self,
+        limit: Duration,
+        scope: &TenantScope,
+        own: impl Future<Output = Option<T>>,
+        client_of: fn(&Cluster, NodeId) -> Option<C>,
+        send: impl Fn(C, ReportRequest) -> F,
+    ) -> Gathered<T> {
         let id = self.cluster.node_id();
         let lease = self.cluster.lease();
         let live = if lease.valid() { lease.live() } else { Arc::default() };
         let others = live.iter().filter(|node| **node != id);
         let others = others.filter_map(|node| Some((*node, client_of(&self.cluster, *node)?)));
-        let others = join_all(others.map(|(node, client)| self.ask(node, client, scope, &send)));
+        let others =
+            join_all(others.map(|(node, client)| self.ask(limit, node, client, scope, &send)));
         let (others, own) = futures::join!(others, own);
         self.gathered(others.into_iter().flatten().chain(own.map(|own| (id, own))).collect())
     }
@@ -159,6 +177,7 @@ impl Reporter {
 
     async fn ask<C: Clone, T, F: Future<Output = Result<Response<T>, Status>>>(
         &self,
+        limit: Duration,
         node: NodeId,
         client: C,
         scope: &TenantScope,
@@ -169,7 +188,7 @@ impl Reporter {
             let all_tenants = *scope == TenantScope::All;
             send(client.clone(), ReportRequest { header: Some(header), all_tenants, tenants })
         });
-        Some((node, timeout(PEER_DEADLINE, call).await.ok()?.ok()?.into_inner()))
+        Some((node, timeout(limit, call).await.ok()?.ok()?.into_inner()))
     }
 
     /// Whether a report has a tenant. What is left of a deleted one must not show under a name that

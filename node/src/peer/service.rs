@@ -326,9 +326,14 @@ impl PeerReads for PeerService {
         let InspectRequest { scope, question } = request.into_inner();
         let scope = scope.unwrap_or_default();
         self.check(scope.header.as_ref())?;
-        let question = serde_json::from_slice(&question)
-            .map_err(|error| Status::invalid_argument(error.to_string()))?;
-        let report = self.reporter()?.inspect(scope_of(&scope), question).await;
+        let scope = scope_of(&scope);
+        let report = if let Ok(usage) = serde_json::from_slice(&question) {
+            self.reporter()?.measure_disk(&self.parts()?.admission, scope, usage).await
+        } else {
+            let question = serde_json::from_slice(&question)
+                .map_err(|error| Status::invalid_argument(error.to_string()))?;
+            self.reporter()?.inspect(scope, question).await
+        };
         report.map(Response::new).ok_or_else(|| Status::unavailable("this node is stopping"))
     }
 }

@@ -189,6 +189,7 @@ impl Start {
             cluster: edges.cluster.clone(),
             head: edges.head.clone(),
             local: edges.blocks.local().clone(),
+            meter: Arc::new(self.meter(edges)),
             waiting: Box::new(move || Some(shipping.as_ref()?.waiting())),
             groups: Box::new(move |scope| ruler.report_groups(scope)),
             metrics: self.metrics.clone(),

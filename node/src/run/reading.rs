@@ -2,9 +2,15 @@
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
+use std::time::Duration;
+
+use journal::Blocking;
+use storage::usage::UsageCache;
+use tokio::task::JoinSet;
 
 use super::{Edges, Start};
 use crate::actors::Services;
+use crate::metrics::Metrics;
 use crate::peer::client::{client_of, reads_client_of};
 use crate::read::distributed::{Distributor, Evaluator, Outcomes};
 use crate::read::labeled::LabeledReplica;
@@ -12,13 +18,60 @@ use crate::read::local::StorageReplica;
 use crate::read::peers::PeerReplicas;
 use crate::read::sources::{BucketReader, ClusterViews, LocalReplica};
 use crate::read::stored::StoredBlocks;
+use crate::read::usage::Meter;
 use crate::read::views::QueryClock;
 use crate::read::{Admission, Querier, QueryParts, Sources};
 use crate::ruler::{self, Ruler, RulerParts};
 use crate::write::Ingester;
 use crate::write::tables::Tables;
 
+/// A crash loses the read statistics of at most this time.
+const SAVE_READS_EVERY: Duration = Duration::from_secs(120);
+
+pub(super) async fn save_reads(metrics: &Metrics, blocking: &Blocking) {
+    let tracker = metrics.tracker.clone();
+    blocking.run(move || tracker.reads.save()).await;
+}
+
 impl Start {
+    /// Loads the read statistics, and keeps saving them.
+    pub(super) async fn keep_reads(&self, tasks: &mut JoinSet<()>) {
+        let blocking = self.env.threads.blocking();
+        let metrics = self.metrics.clone();
+        let tracker = metrics.tracker.clone();
+        let files = self.env.files.clone();
+        let directory = self.config.tsdb.path.clone();
+        let now_ms = self.env.clock.now_ms();
+        blocking.run(move || tracker.reads.load(files, &directory, now_ms)).await;
+        tasks.spawn(async move {
+            loop {
+                tokio::time::sleep(SAVE_READS_EVERY).await;
+                save_reads(&metrics, &blocking).await;
+            }
+        });
+    }
+
+    pub(super) fn meter(&self, edges: &Edges) -> Meter {
+        let shipping = edges.blocks.shipping().cloned();
+        let cluster = edges.cluster.clone();
+        Meter {
+            cluster: cluster.clone(),
+            local: edges.blocks.local().clone(),
+            bucket: shipping.as_ref().map(|shipping| shipping.index().clone()),
+            why_incomplete: Box::new(move || {
+                let shipping = shipping.as_ref()?;
+                if shipping.is_private() && cluster.state().members.len() > 1 {
+                    return Some("the other nodes do not share this node's bucket".to_owned());
+                }
+                shipping.listings().why_stale()
+            }),
+            tenant_label: self.config.receive.tenant_label.clone(),
+            blocking: edges.blocking.clone(),
+            polling: self.env.threads.polling(),
+            cache: UsageCache::default(),
+        }
+    }
+
     pub(super) fn replica(&self, services: &Services) -> Arc<dyn LocalReplica> {
         let Services { cluster, head, blocks, damage, threads, .. } = services;
         let replica = StorageReplica::new(

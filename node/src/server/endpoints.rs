@@ -61,6 +61,7 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/cluster", Need::Nothing),
     ("/tenants", Need::Nothing),
     ("/cardinality", Need::Nothing),
+    ("/usage", Need::Nothing),
     ("/blocks", Need::Nothing),
     ("/alerts", Need::Nothing),
     ("/queries", Need::Nothing),
@@ -143,6 +144,7 @@ const RESTRICTABLE: &[&str] = &[
     "/api/v1/status/walreplay",
     "/api/v1/status/config",
     "/api/v1/status/flags",
+    "/api/v1/status/usage",
 ];
 
 /// The paths below `/api/v1/granary/` that need [`Need::AdminOfAll`]. `*` stands for one segment.

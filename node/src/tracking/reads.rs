@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::scope::TenantScope;
 
+mod file;
+
 /// Beyond this, the tenant with the most entries forgets its older half.
 const BYTES_MAX: usize = 8 << 20;
 const ENTRY_BYTES: usize = 96;
@@ -36,15 +38,36 @@ pub(crate) struct ReadsReport {
     patterns: KeyedMap<String, Reads>,
 }
 
+/// The same with the tenants apart.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TenantReads {
+    pub since_ms: i64,
+    /// The empty name has the selectors that read all tenants.
+    tenants: BTreeMap<String, ReadsReport>,
+}
+
 /// The reads of this node's queries and rules.
 #[derive(Default)]
-pub(crate) struct MetricReads(Mutex<State>);
+pub(crate) struct MetricReads {
+    state: Mutex<State>,
+    file: Mutex<Option<file::ReadsFile>>,
+}
 
 #[derive(Default)]
 struct State {
     /// `None` has the selectors that read all tenants.
     tenants: BTreeMap<Option<TenantName>, ReadsReport>,
     bytes: usize,
+    /// When the first run began whose reads are here.
+    since_ms: Option<i64>,
+    is_saved: bool,
+}
+
+impl TenantReads {
+    pub(crate) fn of(&self, tenant: &str) -> impl Iterator<Item = &ReadsReport> {
+        [self.tenants.get(tenant), self.tenants.get("")].into_iter().flatten()
+    }
 }
 
 impl Reads {
@@ -148,8 +171,9 @@ impl MetricReads {
         let name =
             all.iter().find(|matcher| matcher.name() == METRIC_NAME && !matcher.is_negative());
         let Some(name) = name else { return };
-        let mut state = self.0.lock();
-        let State { tenants, bytes } = &mut *state;
+        let mut state = self.state.lock();
+        state.is_saved = false;
+        let State { tenants, bytes, .. } = &mut *state;
         let mut record = |tenant| {
             let of_tenant = tenants.entry(tenant).or_insert_with(|| {
                 *bytes += ENTRY_BYTES;
@@ -170,16 +194,26 @@ impl MetricReads {
     }
 
     pub(super) fn report(&self, scope: &TenantScope, started_ms: i64) -> ReadsReport {
-        let mut report = ReadsReport { since_ms: started_ms, ..ReadsReport::default() };
-        let state = self.0.lock();
-        let seen =
-            state.tenants.iter().filter(|(of, _)| of.as_ref().is_none_or(|it| scope.has(it)));
-        seen.for_each(|(_, reads)| report.add(reads));
+        let TenantReads { since_ms, tenants } = self.by_tenant(scope, started_ms);
+        let mut report = ReadsReport { since_ms, ..ReadsReport::default() };
+        tenants.values().for_each(|reads| report.add(reads));
         report
     }
 
+    pub(super) fn by_tenant(&self, scope: &TenantScope, started_ms: i64) -> TenantReads {
+        let state = self.state.lock();
+        let seen =
+            state.tenants.iter().filter(|(of, _)| of.as_ref().is_none_or(|it| scope.has(it)));
+        let named = seen.map(|(of, reads)| {
+            (of.as_ref().map(TenantName::to_string).unwrap_or_default(), reads.clone())
+        });
+        TenantReads { since_ms: state.since_ms.unwrap_or(started_ms), tenants: named.collect() }
+    }
+
     pub(super) fn forget(&self, tenant: &TenantName) {
-        self.0.lock().tenants.remove(&Some(tenant.clone()));
+        let mut state = self.state.lock();
+        state.is_saved = false;
+        state.tenants.remove(&Some(tenant.clone()));
     }
 }
 
@@ -202,7 +236,7 @@ impl State {
                 it.entries().map(|(_, reads)| reads.last_ms() + 1).chain([it.since_ms])
             });
             let none = ReadsReport { since_ms: times.max().unwrap_or(0), ..ReadsReport::default() };
-            *self = State { tenants: [(None, none)].into(), bytes: 0 };
+            *self = State { tenants: [(None, none)].into(), bytes: 0, ..*self };
         }
     }
 }
@@ -244,7 +278,7 @@ mod tests {
             let name = [Matcher::equal(METRIC_NAME, &format!("m{number}"))];
             all.record(&only("busy"), "tenant_id", &name, Reads::by_query(100 + number));
         }
-        assert!(all.0.lock().bytes <= BYTES_MAX);
+        assert!(all.state.lock().bytes <= BYTES_MAX);
         assert_eq!(last_reads(&all, "quiet", &["x"]), (1, vec![10]));
         let (since_ms, reads) = last_reads(&all, "busy", &["m0", "m99999"]);
         assert!(since_ms > 100 && reads == [0, 100_099], "{since_ms} {reads:?}");

@@ -4,6 +4,7 @@ mod deleted;
 mod labels;
 mod lenient;
 mod scan;
+mod usage;
 mod verify;
 
 use std::ops::Range;

@@ -21,7 +21,8 @@ use crate::erase::{may_have, touches};
 use crate::packed::KnownSeries;
 use crate::series::Selection;
 use crate::shards::ShardFilter;
-use crate::{PackedSeries, StorageError};
+use crate::usage::{BlockUsage, Grouping};
+use crate::{Budget, PackedSeries, StorageError};
 
 /// Segments that are read at once.
 const SEGMENTS_AT_ONCE: usize = 16;
@@ -311,6 +312,15 @@ impl BlockReader {
         let found = self.select(&selection).await?;
         let mut series = found.groups().iter().flat_map(|g| (0..g.len()).map(|at| g.chunks(at)));
         Ok(series.any(|mut chunks| chunks.any(|chunk| touches(chunk, &deleted, resolution_ms))))
+    }
+
+    pub(crate) async fn usage(
+        &self,
+        grouping: &Grouping,
+        budget: &Arc<Budget>,
+    ) -> Result<BlockUsage, StorageError> {
+        let sizes: Vec<u64> = self.segments.iter().map(Source::size).collect();
+        self.index.usage(grouping, &sizes, &self.labels, budget).await
     }
 
     fn share_of(&self, selection: &Selection) -> Share {

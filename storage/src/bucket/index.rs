@@ -455,7 +455,10 @@ impl BucketIndex {
     }
 
     /// Opens a block, unless it is open already.
-    async fn block(&self, listed: &ListedBlock) -> Result<Arc<BlockReader>, StorageError> {
+    pub(super) async fn block(
+        &self,
+        listed: &ListedBlock,
+    ) -> Result<Arc<BlockReader>, StorageError> {
         let ulid = listed.ulid;
         if let Some(block) = self.open.get(&ulid) {
             return Ok(block);

@@ -8,6 +8,8 @@ use ulid::Ulid;
 
 use super::BucketIndex;
 use super::listing::ListedBlock;
+use crate::StorageError;
+use crate::block::reader::BlockReader;
 use crate::timeline::{BlockState, BlockSummary, Span, Timeline};
 
 impl BucketIndex {
@@ -35,6 +37,17 @@ impl BucketIndex {
             }
         }
         timeline
+    }
+
+    /// Whether a block is as a node has uploaded it, so that others may have copies of its samples.
+    pub fn is_upload(&self, ulid: Ulid) -> bool {
+        self.listing().blocks.get(&ulid).is_some_and(|it| it.node.is_some() && it.sources == [ulid])
+    }
+
+    pub(crate) async fn open_listed(&self, ulid: Ulid) -> Result<Arc<BlockReader>, StorageError> {
+        let listed = self.listing().blocks.get(&ulid).cloned();
+        let listed = listed.ok_or_else(|| StorageError::Invalid(format!("{ulid} is gone")))?;
+        self.block(&listed).await
     }
 }
 

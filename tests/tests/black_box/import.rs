@@ -25,7 +25,7 @@ const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
 /// Imports into the bucket below a folder. Returns all that it printed; `Err` if it failed.
-fn import(folder: &Path, path: &Path, flags: &[&str]) -> Result<String, String> {
+pub(crate) fn import(folder: &Path, path: &Path, flags: &[&str]) -> Result<String, String> {
     let file = folder.join("bucket.yml");
     std::fs::write(&file, bucket_yaml(&folder.join("bucket"))).expect("room for a file");
     let mut command = granary();

@@ -58,6 +58,7 @@ mod short_ids;
 mod silent_connections;
 mod snapshots;
 mod tenant_label;
+mod usage;
 mod users;
 mod views;
 mod zones;

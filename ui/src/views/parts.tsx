@@ -66,7 +66,7 @@ export function Onward(props: { tenant: string; except: string }) {
   const { tenant } = props;
   return (
     <span class="onward">
-      {['Tenants', 'Alerts', 'Queries', 'Cardinality', 'Blocks'].map(
+      {['Tenants', 'Alerts', 'Queries', 'Cardinality', 'Usage', 'Blocks'].map(
         (view) =>
           view !== props.except && (
             <a href={href(view.toLowerCase(), { tenant })}>

@@ -67,8 +67,9 @@ const SAME: &[&str] = &[
     "/api/v1/status/config?",
 ];
 
-/// These show nothing of any series, but differ from node to node or from user to user.
+/// These show nothing of hidden series, but differ from node to node or from user to user.
 const WITHOUT_SERIES: &str = "/api/v1/status/buildinfo /api/v1/status/runtimeinfo \
+    /api/v1/status/usage /api/v1/status/usage?by=job /api/v1/status/usage?by=instance \
     /api/v1/status/flags /api/v1/granary/whoami /api/v1/granary/login /api/v1/granary/session \
     /api/v1/granary/logout /login /login/callback /login-with-password /-/healthy /-/ready / /graph";
 

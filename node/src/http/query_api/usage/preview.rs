@@ -1,0 +1,191 @@
+//! What a retention or a drop rule for a selector would save, and its lines for the limits file.
+
+use proto::{MatchOp, Matcher};
+use serde::{Deserialize, Serialize};
+
+use super::UsageReport;
+use super::readers::Readers;
+use crate::http::query_api::params::{Params, invalid};
+use crate::http::query_api::reply::ApiError;
+use crate::read::TenantScope;
+use crate::read::usage::BlockRange;
+
+const DAY_MS: i64 = 86_400_000;
+const DAYS_MIN: i64 = 2;
+const DAYS_MAX: i64 = 36_500;
+
+#[derive(Clone, Copy)]
+pub(super) enum Change {
+    Keep { days: i64 },
+    Drop,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Preview {
+    /// For a retention: blocks that end by this time are rewritten.
+    pub cutoff_ms: Option<i64>,
+    pub saved_bytes: Option<u64>,
+    /// For a drop rule, which erases nothing.
+    pub saved_bytes_per_day: Option<u64>,
+    pub readers: Readers,
+    pub lines: String,
+}
+
+impl Change {
+    pub(super) fn of(params: &Params) -> Result<Option<Change>, ApiError> {
+        match (params.duration("keep")?, params.flag("drop", false)?) {
+            (None, drops) => Ok(drops.then_some(Change::Drop)),
+            (Some(_), true) => Err(ApiError::bad_data("give either keep or drop")),
+            (Some(ms), false) if (DAYS_MIN * DAY_MS..=DAYS_MAX * DAY_MS).contains(&ms) => {
+                Ok(Some(Change::Keep { days: (ms + DAY_MS - 1) / DAY_MS }))
+            }
+            (Some(_), false) => Err(invalid("keep", "it must be between 2d and 100y")),
+        }
+    }
+
+    pub(super) fn lines(
+        self,
+        scope: &TenantScope,
+        selector: &str,
+        matchers: &[Matcher],
+        tenant_label: &str,
+    ) -> Result<String, ApiError> {
+        let tenant =
+            scope.payer().ok_or_else(|| invalid("tenant", "a preview needs one tenant"))?;
+        if matchers.iter().any(|matcher| matcher.name() == tenant_label) {
+            return Err(invalid("match[]", &format!("a rule must not name {tenant_label}")));
+        }
+        if matchers.iter().all(Matcher::matches_empty) {
+            let why = "a preview needs a matcher that does not match the empty value";
+            return Err(invalid("match[]", why));
+        }
+        let (section, list, entries) = match self {
+            Change::Keep { days } => (
+                "retention",
+                "by_selector:  # the first match wins",
+                vec![format!("selector: {}, period: {days}d", quoted(selector.trim()))],
+            ),
+            Change::Drop => (
+                "write",
+                "metric_relabel_configs:  # replaces the list under default",
+                drop_rules(matchers),
+            ),
+        };
+        let entries = String::from_iter(entries.iter().map(|it| format!("        - {{{it}}}\n")));
+        let tenant = quoted(tenant.as_str());
+        Ok(format!("{section}:\n  tenants:\n    {tenant}:\n      {list}\n{entries}"))
+    }
+
+    pub(super) fn preview(self, report: &UsageReport, lines: String) -> Preview {
+        let preview =
+            Preview { lines, readers: Readers::of_all(&report.rows), ..Preview::default() };
+        match self {
+            Change::Keep { days } => {
+                let cutoff_ms = (report.time_ms.div_euclid(DAY_MS) - days) * DAY_MS;
+                let old = report.ranges.iter().filter(|range| range.to_ms <= cutoff_ms);
+                let saved_bytes = Some(old.map(|range| range.bytes).sum());
+                Preview { cutoff_ms: Some(cutoff_ms), saved_bytes, ..preview }
+            }
+            Change::Drop => {
+                let each = report.ranges.chunk_by(|a, b| a.resolution_ms == b.resolution_ms);
+                Preview { saved_bytes_per_day: Some(each.map(bytes_per_day).sum()), ..preview }
+            }
+        }
+    }
+}
+
+/// The growth in the newest day of one resolution's sorted ranges.
+fn bytes_per_day(ranges: &[BlockRange]) -> u64 {
+    // Copies vanish in compaction, so they only stand in for series that are too new.
+    let is_compacted = ranges.iter().any(|range| !range.uncompacted && range.bytes > 0);
+    let ranges = ranges.iter().filter(|range| range.uncompacted != is_compacted);
+    let newest_ms = ranges.clone().map(|range| range.to_ms).max().unwrap_or(0);
+    let mut bytes = 0;
+    let mut covered_ms = 0_i64;
+    let mut until_ms = i64::MIN;
+    for range in ranges.filter(|range| range.to_ms > newest_ms.saturating_sub(DAY_MS)) {
+        bytes += range.bytes;
+        let new_ms = range.to_ms.saturating_sub(range.from_ms.max(until_ms));
+        covered_ms = covered_ms.saturating_add(new_ms.max(0));
+        until_ms = until_ms.max(range.to_ms);
+    }
+    (bytes as f64 * DAY_MS as f64 / covered_ms.max(1) as f64) as u64
+}
+
+/// Relabel rules that drop exactly the series that match all matchers.
+fn drop_rules(matchers: &[Matcher]) -> Vec<String> {
+    if let [only] = matchers {
+        let action = if only.is_negative() { "keep" } else { "drop" };
+        return vec![format!("{}, action: {action}", condition(matchers))];
+    }
+    if matchers.iter().all(|it| it.op() == MatchOp::Equal && !it.value().contains(';')) {
+        return vec![format!("{}, action: drop", condition(matchers))];
+    }
+    // A joined pattern cannot negate, and could match across the separator.
+    let mut rules = Vec::new();
+    let mut marks = Vec::new();
+    for (at, one) in matchers.chunks(1).enumerate() {
+        let mark = format!("__tmp_drop_{at}");
+        rules.push(format!("{}, target_label: {mark}, replacement: x", condition(one)));
+        marks.push(Matcher::equal(&mark, if one[0].is_negative() { "" } else { "x" }));
+    }
+    rules.push(format!("{}, action: drop", condition(&marks)));
+    rules.push("regex: '__tmp_drop_.*', action: labeldrop".to_owned());
+    rules
+}
+
+fn condition(matchers: &[Matcher]) -> String {
+    let names = Vec::from_iter(matchers.iter().map(|matcher| quoted(matcher.name())));
+    let patterns = Vec::from_iter(matchers.iter().map(|matcher| match matcher.op() {
+        MatchOp::Equal | MatchOp::NotEqual => regex::escape(matcher.value()),
+        MatchOp::Regex | MatchOp::NotRegex => matcher.value().to_owned(),
+    }));
+    format!("source_labels: [{}], regex: {}", names.join(", "), quoted(&patterns.join(";")))
+}
+
+/// A YAML string.
+fn quoted(text: &str) -> String {
+    match text.contains(char::is_control) {
+        true => serde_json::Value::from(text).to_string(),
+        false => format!("'{}'", text.replace('\'', "''")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each range has its first and last hour, 1 if it is uncompacted, and its bytes.
+    fn report(ranges: &[[i64; 4]]) -> UsageReport {
+        let ranges = ranges.iter().map(|[from, to, uncompacted, bytes]| BlockRange {
+            resolution_ms: 0,
+            from_ms: from * DAY_MS / 24,
+            to_ms: to * DAY_MS / 24,
+            uncompacted: *uncompacted == 1,
+            bytes: *bytes as u64,
+        });
+        UsageReport { time_ms: 5 * DAY_MS - 1, ranges: ranges.collect(), ..UsageReport::default() }
+    }
+
+    #[test]
+    fn a_retention_saves_the_blocks_that_end_by_its_cutoff() {
+        let report = report(&[[0, 24, 0, 1], [24, 48, 0, 10], [24, 49, 0, 100]]);
+        for (days, saved) in [(2, 11), (3, 1), (4, 0)] {
+            let preview = Change::Keep { days }.preview(&report, String::new());
+            assert_eq!(preview.saved_bytes, Some(saved));
+        }
+    }
+
+    #[test]
+    fn a_drop_rule_saves_the_growth_of_the_newest_compacted_blocks() {
+        for (ranges, saved) in [
+            (&[][..], 0),
+            (&[[0, 48, 0, 999], [48, 96, 0, 200], [96, 98, 1, 999]], 100),
+            (&[[0, 48, 0, 999], [48, 96, 0, 0]], 0),
+            (&[[0, 48, 0, 0], [48, 50, 1, 4], [49, 50, 1, 1]], 60),
+        ] {
+            assert_eq!(bytes_per_day(&report(ranges).ranges), saved, "{ranges:?}");
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Finds the queries and rules that read each metric of a report.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use proto::labels::METRIC_NAME;
+use proto::{MatchOp, Matcher, TenantName};
+use query::{Engine, Plan, QueryTimes};
+use serde::{Deserialize, Serialize};
+
+use super::Row;
+use crate::peer::reports::Reporter;
+use crate::read::TenantScope;
+use crate::tenants::source_tenants::SourceTenants;
+use crate::tenants::stored_group::{spec_of, unpack};
+use crate::tracking::reads::{ReadsReport, TenantReads};
+
+/// Most rules that are named for a metric, or for a preview.
+const RULES_MAX: usize = 20;
+const FOREIGN_RULE: &str = "a rule of another tenant";
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Readers {
+    pub last_query_ms: Option<i64>,
+    pub last_rule_ms: Option<i64>,
+    /// As `group/rule`.
+    pub rules: BTreeSet<Arc<str>>,
+    pub more_rules: bool,
+    pub unused: bool,
+}
+
+impl Readers {
+    /// 0 for never.
+    pub(super) fn last_ms(&self) -> i64 {
+        self.last_query_ms.max(self.last_rule_ms).unwrap_or(0)
+    }
+
+    fn add_rule(&mut self, rule: &Arc<str>) {
+        self.unused = false;
+        self.rules.insert(rule.clone());
+        if self.rules.len() > RULES_MAX {
+            self.rules.pop_last();
+            self.more_rules = true;
+        }
+    }
+
+    pub(super) fn of_all(rows: &[Row]) -> Readers {
+        let mut all = Readers { unused: true, ..Readers::default() };
+        for one in rows.iter().filter_map(|row| row.readers.as_ref()) {
+            all.last_query_ms = all.last_query_ms.max(one.last_query_ms);
+            all.last_rule_ms = all.last_rule_ms.max(one.last_rule_ms);
+            all.more_rules |= one.more_rules;
+            all.unused &= one.unused;
+            one.rules.iter().for_each(|rule| all.add_rule(rule));
+        }
+        all
+    }
+}
+
+struct Group {
+    owner: String,
+    sources: Option<SourceTenants>,
+    /// For each selector, its rule and its matchers on the metric name.
+    selectors: Vec<(Arc<str>, Vec<Matcher>)>,
+}
+
+pub(super) struct Evidence {
+    /// Those of each node.
+    reads: Vec<TenantReads>,
+    groups: Vec<Group>,
+}
+
+impl Evidence {
+    /// A selector for all metrics would leave none unused, so it counts only in a preview.
+    pub(super) fn new(
+        reporter: &Reporter,
+        scope: &TenantScope,
+        reads: Vec<TenantReads>,
+        is_preview: bool,
+    ) -> Evidence {
+        let mut groups = Vec::new();
+        for (key, stored) in reporter.cluster.state().rules.all() {
+            proto::throttle::point();
+            let is_seen = TenantName::new(&key.tenant).is_ok_and(|owner| scope.has(&owner));
+            if !is_seen && spec_of(&stored.packed).is_ok_and(|it| it.source_tenants().is_empty()) {
+                continue;
+            }
+            let Ok(group) = unpack(&stored.packed) else { continue };
+            let mut selectors = Vec::new();
+            for rule in &group.rules {
+                let name: Arc<str> = match is_seen {
+                    true => format!("{}/{}", key.name, rule.name).into(),
+                    false => FOREIGN_RULE.into(),
+                };
+                let plan = Engine::default().prepare(&rule.expr, QueryTimes::Instant(0));
+                for request in plan.iter().flat_map(Plan::requests) {
+                    let mut matchers = request.matchers.clone();
+                    matchers.retain(|matcher| matcher.name() == METRIC_NAME);
+                    if is_preview || matchers.iter().any(names_metrics) {
+                        selectors.push((name.clone(), matchers));
+                    }
+                }
+            }
+            let sources = SourceTenants::of(&group, &reporter.tenant_label).ok().flatten();
+            groups.push(Group { owner: key.tenant, sources, selectors });
+        }
+        Evidence { reads, groups }
+    }
+
+    /// Sets the readers of rows that are sorted by tenant and metric. Returns the time before which
+    /// reads may be missing.
+    pub(super) fn fill(&self, rows: &mut [Row], unused_since_ms: i64) -> i64 {
+        let mut since_ms = self.reads.iter().map(|node| node.since_ms).max().unwrap_or(0);
+        for rows in rows.chunk_by_mut(|a, b| a.tenant == b.tenant) {
+            let tenant = rows[0].tenant.clone();
+            let mut all = ReadsReport::default();
+            self.reads.iter().flat_map(|node| node.of(&tenant)).for_each(|reads| all.add(reads));
+            let found = all.of_metrics(rows.iter().map(|row| row.value.clone()).collect());
+            since_ms = since_ms.max(all.since_ms);
+            for (row, (_, reads)) in rows.iter_mut().zip(found) {
+                row.readers = Some(Readers {
+                    last_query_ms: Some(reads.query_ms).filter(|ms| *ms > 0),
+                    last_rule_ms: Some(reads.rule_ms).filter(|ms| *ms > 0),
+                    unused: reads.last_ms() <= unused_since_ms,
+                    ..Readers::default()
+                });
+            }
+            let groups = self.groups.iter().filter(|group| {
+                group.sources.as_ref().map_or(group.owner == tenant, |it| it.includes(&tenant))
+            });
+            for (rule, matchers) in groups.flat_map(|group| &group.selectors) {
+                proto::throttle::point();
+                for row in candidates(rows, matchers) {
+                    if matchers.iter().all(|matcher| matcher.matches(&row.value)) {
+                        row.readers.get_or_insert_default().add_rule(rule);
+                    }
+                }
+            }
+        }
+        since_ms
+    }
+}
+
+fn names_metrics(matcher: &Matcher) -> bool {
+    !matcher.is_negative() && !matches!(matcher.value(), ".+" | ".*")
+}
+
+fn candidates<'r>(rows: &'r mut [Row], matchers: &[Matcher]) -> &'r mut [Row] {
+    let Some(name) = matchers.iter().find(|it| it.op() == MatchOp::Equal) else { return rows };
+    match rows.binary_search_by(|row| row.value.as_str().cmp(name.value())) {
+        Ok(at) => &mut rows[at..=at],
+        Err(_) => &mut [],
+    }
+}

@@ -1,0 +1,201 @@
+//! Measures the blocks of the bucket, or of this node's disk.
+
+use std::sync::Arc;
+
+use cluster::Cluster;
+use cluster::state::Effect;
+use futures::stream::{self, StreamExt};
+use journal::Blocking;
+use parking_lot::Mutex;
+use proto::TenantName;
+use storage::block::LocalBlocks;
+use storage::bucket::BucketIndex;
+use storage::timeline::{BlockState, BlockSummary, Timeline};
+use storage::usage::{Grouping, UsageCache};
+use storage::{Budget, Selection};
+
+use super::{Amount, BlockRange, ROW_BYTES, Sums, UsageQuestion};
+use crate::read::stored::StaleList;
+use crate::read::{QuerySlot, ReadError};
+
+/// Blocks of the bucket that are read side by side.
+const READS_MAX: usize = 4;
+
+pub(crate) struct Meter {
+    pub cluster: Cluster,
+    pub local: Arc<LocalBlocks>,
+    pub bucket: Option<Arc<BucketIndex>>,
+    /// Says why the bucket's list may lack blocks.
+    pub why_incomplete: StaleList,
+    pub tenant_label: String,
+    pub blocking: Blocking,
+    /// The pool that may wait for the bucket.
+    pub polling: Option<Blocking>,
+    pub cache: UsageCache,
+}
+
+/// One report's pass over the blocks.
+struct Pass {
+    meter: Arc<Meter>,
+    /// `None` for the local blocks.
+    bucket: Option<Arc<BucketIndex>>,
+    question: UsageQuestion,
+    budget: Arc<Budget>,
+    sums: Mutex<Sums>,
+}
+
+struct Job {
+    tenant: TenantName,
+    block: BlockSummary,
+    grouping: Arc<Grouping>,
+}
+
+impl Meter {
+    /// Sums up the blocks of `bucket`, or else the local ones.
+    pub(crate) async fn measure(
+        self: Arc<Self>,
+        bucket: Option<Arc<BucketIndex>>,
+        question: UsageQuestion,
+        slot: Arc<QuerySlot>,
+    ) -> Result<Sums, ReadError> {
+        let at_once = if bucket.is_some() { READS_MAX } else { 1 };
+        let budget = slot.budget.clone();
+        let pass = Arc::new(Pass { meter: self, bucket, question, budget, sums: Mutex::default() });
+        let own = pass.clone();
+        let jobs = slot.run(&pass.meter.blocking, move || own.plan()).await.ok_or_else(ended)??;
+        let own = pass.clone();
+        let reads = stream::iter(jobs).map(move |job| own.clone().read_on_pool(job, slot.clone()));
+        let mut reads = reads.buffer_unordered(at_once);
+        let mut failed = 0;
+        let mut example = None;
+        while let Some(read) = reads.next().await {
+            match read {
+                Err(ReadError::Damaged(why) | ReadError::Unavailable(why)) => {
+                    failed += 1;
+                    example = Some(why);
+                }
+                other => other?,
+            }
+        }
+        let mut sums = std::mem::take(&mut *pass.sums.lock());
+        sums.gaps.extend(example.map(|why| format!("{failed} blocks were not measured: {why}")));
+        Ok(sums)
+    }
+
+    fn local_timeline(&self, wanted: impl Fn(&TenantName) -> bool) -> Timeline {
+        let state = self.cluster.state();
+        let mut timeline = Timeline::new();
+        for meta in self.local.list() {
+            if let Some(tenant) = meta.tenant(&self.tenant_label, None).ok().filter(&wanted)
+                && !state.must_clear(self.cluster.node_id(), tenant.as_str())
+            {
+                timeline.entry(tenant).or_default().push(BlockSummary::of(&meta, BlockState::Ok));
+            }
+        }
+        timeline
+    }
+}
+
+fn ended() -> ReadError {
+    ReadError::Damaged("the read ended without a result".to_owned())
+}
+
+impl Pass {
+    fn plan(&self) -> Result<Vec<Job>, ReadError> {
+        let selections = self.question.compile()?;
+        let mut sums = self.sums.lock();
+        sums.gaps.extend(self.bucket.as_ref().and_then(|_| (self.meter.why_incomplete)()));
+        sums.gaps.extend(selections.iter().find_map(|selection| self.damage_of(selection)));
+        let state = self.meter.cluster.state();
+        let mut tombstones = state.all_tombstones(Effect::Hidden, |_| true);
+        let mut jobs = Vec::new();
+        let timeline = self.timeline(|tenant| selections.iter().any(|it| it.takes_tenant(tenant)));
+        for (tenant, blocks) in timeline {
+            let mut grouping = self.question.grouping(&selections, tenant.as_str());
+            grouping.tombstones = tombstones.remove(&tenant).unwrap_or_default();
+            let grouping = Arc::new(grouping);
+            for block in blocks.into_iter().filter(|block| self.share_of(block) > 0.0) {
+                if block.state != BlockState::Marked {
+                    jobs.push(Job { tenant: tenant.clone(), block, grouping: grouping.clone() });
+                } else if grouping.selectors.iter().any(Vec::is_empty) {
+                    // Marked blocks are not read, so only a report of all series has them.
+                    sums.marked_bytes += scaled(block.span.bytes, self.share_of(&block));
+                }
+            }
+        }
+        self.budget.take((jobs.len() * ROW_BYTES) as u64)?;
+        Ok(jobs)
+    }
+
+    fn timeline(&self, wanted: impl Fn(&TenantName) -> bool) -> Timeline {
+        match &self.bucket {
+            Some(index) => index.timeline(wanted),
+            None => self.meter.local_timeline(wanted),
+        }
+    }
+
+    /// A block that has vanished, or has lost its meta, is in no timeline.
+    fn damage_of(&self, selection: &Selection) -> Option<String> {
+        let damaged = match &self.bucket {
+            Some(index) => index.damaged_for(selection, |_| true),
+            None => self.meter.local.damaged_for(selection),
+        };
+        damaged.first().map(|(ulid, why)| format!("block {ulid} is damaged: {why}"))
+    }
+
+    /// The part of the block's time that the report covers.
+    fn share_of(&self, block: &BlockSummary) -> f64 {
+        let from_ms = block.span.from_ms.max(self.question.start_ms);
+        let to_ms = block.span.to_ms.min(self.question.end_ms);
+        let length_ms = block.span.to_ms.saturating_sub(block.span.from_ms).max(1);
+        to_ms.saturating_sub(from_ms) as f64 / length_ms as f64
+    }
+
+    async fn read_on_pool(
+        self: Arc<Self>,
+        job: Job,
+        slot: Arc<QuerySlot>,
+    ) -> Result<(), ReadError> {
+        let Some(pool) = self.meter.polling.clone() else { return self.read(job).await };
+        slot.poll_on(&pool, Box::pin(self.read(job))).await.ok_or_else(ended)?
+    }
+
+    async fn read(self: Arc<Self>, job: Job) -> Result<(), ReadError> {
+        let Pass { meter, budget, question, .. } = &*self;
+        let BlockSummary { ulid, span, .. } = job.block;
+        let usage = match &self.bucket {
+            Some(index) => meter.cache.in_bucket(index, ulid, &job.grouping, budget).await?,
+            None => meter.cache.on_disk(&meter.local, ulid, &job.grouping, budget)?,
+        };
+        let share = self.share_of(&job.block);
+        let mut range = BlockRange {
+            resolution_ms: span.resolution_ms,
+            from_ms: span.from_ms.max(question.start_ms),
+            to_ms: span.to_ms.min(question.end_ms),
+            uncompacted: self.bucket.as_ref().is_some_and(|index| index.is_upload(ulid)),
+            bytes: 0,
+        };
+        let all_series = usage.groups.iter().map(|group| group.series).sum();
+        let mut sums = self.sums.lock();
+        for group in &usage.groups {
+            let bytes = scaled(group.bytes, share);
+            let amount = Amount {
+                active_series: 0,
+                block_series: if question.label.is_some() { group.series } else { all_series },
+                bytes,
+                uncompacted_bytes: if range.uncompacted { bytes } else { 0 },
+                downsampled_bytes: if range.resolution_ms > 0 { bytes } else { 0 },
+            };
+            let value = if question.label.is_some() { &group.value } else { "" };
+            sums.add_row(job.tenant.as_str(), value, amount, budget)?;
+            range.bytes += bytes;
+        }
+        sums.deleted_bytes += scaled(usage.deleted_bytes, share);
+        sums.ranges.push(range);
+        Ok(())
+    }
+}
+
+fn scaled(bytes: u64, share: f64) -> u64 {
+    (bytes as f64 * share).round() as u64
+}

@@ -1,0 +1,243 @@
+//! `granary usage`: bytes add up, previews come true, and reads survive a restart.
+
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tests::bucket::{Block, blocks};
+use tests::clock::{now_ms, wait_for};
+use tests::samples::windows_of;
+use tests::{Cluster, ClusterPlan, Node, http, write};
+
+use crate::import::import;
+
+const WAIT_LIMIT: Duration = Duration::from_secs(90);
+const DAY_MS: i64 = 86_400_000;
+const METRICS: [&str; 3] = ["constant", "exploding", "noisy"];
+
+/// Imports an hour of each of two days, ten and three days ago.
+fn import_history(folder: &Path, metrics: &[&str], now_ms: i64) {
+    let mut text = String::new();
+    for metric in metrics {
+        let (series, steps) = if *metric == "exploding" { (500, 1) } else { (40, 120) };
+        for (id, days) in (0..series).flat_map(|id| [(id, 10), (id, 3)]) {
+            let width = if steps == 1 { 40 } else { 1 };
+            for step in 0..steps {
+                let value = if *metric == "noisy" { (step as f64).sin() } else { 1.0 };
+                let time_s = (now_ms / DAY_MS - days) * 86_400 + step * 30;
+                let labels = format!("id=\"{id:0width$}\",team=\"{}\"", id % 2);
+                writeln!(text, "{metric}{{{labels}}} {value} {time_s}").expect("a text grows");
+            }
+        }
+    }
+    let file = folder.join("history.om");
+    std::fs::write(&file, text + "# EOF\n").expect("room for a file");
+    import(folder, &file, &["--tenant=a"]).expect("an import");
+}
+
+fn chunks_of(block: &Block) -> PathBuf {
+    block.folder.join("chunks/000001")
+}
+
+fn bytes_in(folder: &Path, until_ms: i64) -> u64 {
+    let old = blocks(folder).into_iter().filter(|block| block.times().1 <= until_ms);
+    let files = old.flat_map(|block| [chunks_of(&block), block.folder.join("index")]);
+    files.map(|file| file.metadata().map_or(0, |it| it.len())).sum()
+}
+
+fn is_near(found: &Value, expected: u64, percent: u64) -> bool {
+    found.as_u64().is_some_and(|found| found.abs_diff(expected) * 100 <= expected * percent)
+}
+
+/// The first complete report that `is_ready`.
+fn usage_once(node: &Node, flags: &[&str], is_ready: impl Fn(&Value) -> bool) -> Value {
+    wait_for("a report", WAIT_LIMIT, || {
+        let mut response = node.ask_json(&[&["usage"], flags].concat());
+        match response["warnings"].is_null() && is_ready(&response["data"]) {
+            true => Ok(response["data"].take()),
+            false => Err(response.to_string()),
+        }
+    })
+}
+
+fn usage(node: &Node, flags: &[&str]) -> Value {
+    usage_once(node, flags, |_| true)
+}
+
+fn column(report: &Value, key: &str) -> Value {
+    report["rows"].as_array().into_iter().flatten().map(|row| row[key].clone()).collect()
+}
+
+fn start(cluster: &mut Cluster) {
+    cluster.nodes.iter_mut().for_each(Node::start);
+    cluster.wait_ready();
+}
+
+fn stop(node: &mut Node) {
+    node.terminate();
+    node.wait_end();
+}
+
+/// Writes each metric for the teams `x.y`, `x_y` and `z`.
+fn write_now(node: &Node, tenant: &str) {
+    let all = METRICS.iter().flat_map(|metric| {
+        ["x.y", "x_y", "z"].map(|team| write::labels(&[("__name__", metric), ("team", team)]))
+    });
+    store(node, tenant, &Vec::from_iter(all.map(|labels| (labels, vec![(now_ms(), 1.0)]))));
+}
+
+fn store(node: &Node, tenant: &str, series: &[tests::samples::Written]) {
+    wait_for("a write", WAIT_LIMIT, || {
+        let response = write::write(node.at.write, Some(tenant), series)?;
+        if response.is_success() { Ok(()) } else { Err(response.body) }
+    });
+}
+
+#[test]
+fn indexes_alone_give_the_bytes_and_what_a_retention_saves() {
+    let plan = ClusterPlan::of(1).flag("--compact=off").flag("--web.enable-admin-api");
+    let mut cluster = plan.make();
+    let now_ms = now_ms();
+    import_history(cluster.folder(), &METRICS, now_ms);
+    let bucket = cluster.bucket();
+    for file in blocks(&bucket).iter().map(chunks_of) {
+        std::fs::write(&file, vec![0; file.metadata().unwrap().len() as usize]).unwrap();
+    }
+    start(&mut cluster);
+    let node = &cluster.nodes[0];
+    let all = bytes_in(&bucket, i64::MAX);
+    for (by, series) in
+        [("metric", &[40, 500, 40][..]), ("team", &[290, 290]), ("tenant", &[580]), ("no", &[580])]
+    {
+        let flags = ["--sort=name", "--by", by];
+        let report = usage_once(node, &flags, |it| is_near(&it["totals"]["bytes"], all, 1));
+        assert_eq!(column(&report, "block_series"), json!(series));
+    }
+    assert!(is_near(&usage(node, &["--start=-7d"])["totals"]["bytes"], all / 2, 1));
+    for metric in METRICS {
+        let preview = usage(node, &["--tenant=a", "--keep=7d", metric])["preview"].take();
+        let without = tempfile::tempdir().unwrap();
+        let others = Vec::from_iter(METRICS.into_iter().filter(|it| *it != metric));
+        import_history(without.path(), &others, now_ms);
+        let cutoff_ms = preview["cutoff_ms"].as_i64().unwrap();
+        let left = bytes_in(&without.path().join("bucket"), cutoff_ms);
+        let saved = bytes_in(&bucket, cutoff_ms) - left;
+        println!("{metric}: {} predicted, {saved} saved", preview["saved_bytes"]);
+        assert!(saved > 0 && is_near(&preview["saved_bytes"], saved, 10));
+    }
+
+    let before = usage(node, &["noisy"]);
+    let path = "/api/v1/admin/tsdb/delete_series";
+    assert_eq!(http::post_form(node.at.http, path, "tenant=a&match[]=noisy").unwrap().status, 204);
+    let after = usage(node, &[]);
+    assert_eq!(column(&after, "value"), json!(["exploding", "constant"]));
+    assert_eq!(after["totals"]["deleted_bytes"], before["totals"]["bytes"]);
+
+    stop(&mut cluster.nodes[0]);
+    std::fs::write(blocks(&bucket)[0].folder.join("index"), "damaged").unwrap();
+    std::fs::remove_dir_all(&cluster.nodes[0].data).unwrap();
+    start(&mut cluster);
+    assert!(cluster.nodes[0].ask_json(&["usage"])["warnings"].is_array());
+}
+
+#[test]
+fn without_a_bucket_a_report_has_all_disks_or_warns() {
+    let plan = ClusterPlan::of(3).flag("--receive.replication-factor=2");
+    let plan = plan.flag("--tsdb.min-block-duration=10s").flag("--receive.accept-age=1h");
+    let mut cluster = plan.make();
+    cluster.nodes.iter_mut().for_each(|n| n.flags.retain(|flag| !flag.starts_with("--objstore")));
+    start(&mut cluster);
+    let start_ms = (now_ms() / 10_000 - 30) * 10_000;
+    for tenant in ["a", "b"] {
+        store(&cluster.nodes[0], tenant, &windows_of(tenant, 60, start_ms, 10_000, 1));
+    }
+    usage_once(&cluster.nodes[0], &["--by=tenant"], |report| {
+        let disks = Vec::from_iter(cluster.nodes.iter().map(|node| node.data.join("blocks")));
+        let bytes = disks.iter().map(|disk| bytes_in(disk, i64::MAX)).sum();
+        disks.iter().all(|disk| blocks(disk).len() >= 2)
+            && is_near(&report["totals"]["bytes"], bytes, 1)
+    });
+    let own = usage(&cluster.nodes[1], &["--by=tenant", "--tenant=a"]);
+    assert_eq!(column(&own, "tenant"), json!(["a"]));
+    cluster.nodes[2].kill();
+    let warnings = cluster.nodes[0].ask_json(&["usage"])["warnings"].to_string();
+    assert!(warnings.contains("did not report their blocks"), "{warnings}");
+    let strict = "/api/v1/status/usage?partial_response=false";
+    assert!(!http::get(cluster.nodes[0].at.http, strict).unwrap().is_success());
+}
+
+#[test]
+fn reads_survive_a_restart_but_not_their_tenant_or_damage() {
+    let mut cluster = ClusterPlan::of(1).make();
+    let rules = cluster.folder().join("rules.yml");
+    std::fs::write(&rules, "groups: [{name: g, rules: [{alert: Low, expr: constant < 0}]}]")
+        .unwrap();
+    cluster.nodes[0].flags.push(format!("--rule-file=a={}", rules.display()));
+    start(&mut cluster);
+    for (tenant, query) in [("a", "noisy"), ("gone", "exploding")] {
+        write_now(&cluster.nodes[0], tenant);
+        cluster.nodes[0].ask_json(&["query", "--tenant", tenant, query]);
+    }
+    let before = usage_once(&cluster.nodes[0], &[], |report| {
+        report["rows"][0]["readers"]["rules"] == json!(["g/Low"])
+    });
+    stop(&mut cluster.nodes[0]);
+    start(&mut cluster);
+    let node = &mut cluster.nodes[0];
+    let unused = usage(node, &["--unused"]);
+    assert_eq!(column(&unused, "value"), json!(["exploding", "constant", "noisy"]));
+    assert_eq!(column(&unused, "tenant"), json!(["a", "gone", "gone"]));
+    assert_eq!(unused["reads_since_ms"], before["reads_since_ms"]);
+    assert_eq!(usage(node, &["--unused=1ms"])["rows_matched"], 5);
+
+    let file = node.data.join("metric-reads");
+    let deleted = http::post_form(node.at.http, "/api/v1/granary/tenants/gone/delete", "");
+    assert!(deleted.unwrap().is_success());
+    wait_for("the tenant to leave the file", WAIT_LIMIT, || {
+        let text = std::fs::read_to_string(&file).unwrap();
+        if text.contains("gone") { Err(text) } else { Ok(()) }
+    });
+    stop(node);
+    std::fs::write(&file, "damaged").unwrap();
+    start(&mut cluster);
+    assert_ne!(usage(&cluster.nodes[0], &[])["reads_since_ms"], before["reads_since_ms"]);
+}
+
+#[test]
+fn the_lines_of_a_preview_drop_exactly_its_series_and_bad_input_is_refused() {
+    let mut cluster = ClusterPlan::of(1).make();
+    let limits = cluster.folder().join("limits.yml");
+    std::fs::write(&limits, "{}").unwrap();
+    cluster.nodes[0].flags.push(format!("--receive.limits-config-file={}", limits.display()));
+    start(&mut cluster);
+    let node = &cluster.nodes[0];
+    for (tenant, selector, left) in [
+        ("1", "noisy", 6),
+        ("2", r#"noisy{team="x.y"}"#, 8),
+        ("3", r#"{__name__=~"noisy|con.*", team!="z", other="", team!~"it's"}"#, 5),
+        ("4", r#"{team!=""}"#, 0),
+    ] {
+        let report = usage(node, &["--tenant", tenant, "--drop", selector]);
+        std::fs::write(&limits, report["preview"]["lines"].as_str().unwrap()).unwrap();
+        assert!(http::post_form(node.at.http, "/-/reload", "").unwrap().is_success());
+        write_now(node, tenant);
+        assert_eq!(usage(node, &["--tenant", tenant])["totals"]["active_series"], left);
+        assert_eq!(usage(node, &["--tenant", tenant, selector])["rows_matched"], 0);
+    }
+    for (flags, error) in [
+        ("--keep=7d up", "needs one tenant"),
+        ("--tenant=a --keep=1d up", "between 2d"),
+        ("--tenant=a --drop {}", "needs a matcher"),
+        ("--tenant=a --drop up{tenant_id='a'}", "must not name tenant_id"),
+        ("--unused --by=team", "by metric"),
+        ("--by=a,b", "one label"),
+        ("--start=-1d --end=-2d", "after start"),
+        ("--tenant=", "is empty"),
+        ("sum(up)", "match[]"),
+    ] {
+        let output = node.ask(&Vec::from_iter(["usage"].into_iter().chain(flags.split(' '))));
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && said.contains(error), "{flags}: {said}");
+    }
+}

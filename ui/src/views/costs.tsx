@@ -1,0 +1,222 @@
+/** The view of what series cost, who reads them, and what a rule would save. */
+
+import { getJson } from '../api';
+import { Switch } from '../controls';
+import { labelName, metricSelector } from '../format';
+import { Notices } from '../notices';
+import { change, href, param } from './address';
+import { ago, count, size } from './figures';
+import { type BlockRange, Growth } from './growth';
+import { Choice, chosen, Frame, Grid, Meter, TenantField, Tile, when } from './parts';
+import { usePoll } from './poll';
+
+/** A report reads the index of each block that is not cached. */
+const REFRESH_MS = 300_000;
+const SORTS = { bytes: 'Stored', series: 'Active series', read: 'Longest unread', name: 'Name' };
+const LIMITS = { 25: '25', 100: '100', 1000: '1,000' };
+const RULES = {
+  '': 'Choose a rule',
+  '2d': 'Keep for 2 days',
+  '7d': 'Keep for 7 days',
+  '30d': 'Keep for 30 days',
+  '90d': 'Keep for 90 days',
+  '1y': 'Keep for a year',
+  drop: 'Drop at ingestion',
+};
+
+interface Readers {
+  last_query_ms: number | null;
+  rules: string[];
+  more_rules: boolean;
+  unused: boolean;
+}
+
+interface Row {
+  tenant: string;
+  value: string;
+  active_series: number;
+  memory_bytes: number | null;
+  bytes: number;
+  readers: Readers | null;
+}
+
+interface Report {
+  time_ms: number;
+  source: string;
+  label: string | null;
+  totals: {
+    active_series: number;
+    bytes: number;
+    uncompacted_bytes: number;
+    unused_bytes: number | null;
+    marked_bytes: number;
+    deleted_bytes: number;
+  };
+  ranges: BlockRange[];
+  reads_since_ms: number | null;
+  rows_matched: number;
+  rows: Row[];
+  preview: {
+    saved_bytes: number | null;
+    saved_bytes_per_day: number | null;
+    readers: Readers;
+    lines: string;
+  } | null;
+}
+
+/** Series and bytes by tenant, metric or label. */
+export function Usage() {
+  const tenant = param('tenant');
+  const selector = param('selector');
+  const isByMetric = ['', 'metric', '__name__'].includes(param('by'));
+  const unused = isByMetric ? param('unused') : '';
+  const mayPreview = Boolean(isByMetric && tenant && selector && !unused);
+  const rule = mayPreview ? chosen('rule', RULES) : '';
+  const path = href('api/v1/status/usage', {
+    tenant,
+    unused,
+    by: param('by'),
+    'match[]': selector,
+    sort: chosen('sort', SORTS),
+    limit: chosen<string>('limit', LIMITS),
+    ...(rule === 'drop' ? { drop: 'true' } : { keep: rule }),
+  });
+  return (
+    <Frame
+      title="Usage"
+      tenant={tenant}
+      poll={usePoll(path, REFRESH_MS, getJson<{ data: Report; warnings?: string[] }>)}
+      controls={
+        <>
+          <TenantField key={tenant} tenant={tenant} />
+          <Field label="Selector" name="selector" placeholder='{job="api"}' />
+          <Field label="Group by" name="by" placeholder="metric, tenant or label" />
+          <Choice label="Sort by" name="sort" options={SORTS} />
+          <Choice label="Top" name="limit" options={LIMITS} />
+          {isByMetric && (
+            <Switch
+              label="Only unused"
+              hint="Metrics that no query or rule is known to read"
+              on={unused === 'true'}
+              onChange={(on) => change({ unused: on ? 'true' : '' })}
+            />
+          )}
+          {mayPreview && <Choice label="Preview" name="rule" options={RULES} />}
+        </>
+      }
+      body={({ data, warnings = [] }) => (
+        <>
+          <Notices expr="" warnings={warnings} infos={[]} onGo={() => undefined} />
+          <Totals report={data} />
+          <Preview report={data} />
+          <Growth ranges={data.ranges} />
+          <Rows report={data} />
+        </>
+      )}
+    />
+  );
+}
+
+function Field({ label, name, placeholder }: { label: string; name: string; placeholder: string }) {
+  return (
+    <label class="field" key={param(name)}>
+      <span>{label}</span>
+      <input
+        type="search"
+        class={name}
+        placeholder={placeholder}
+        defaultValue={param(name)}
+        onChange={(event) => change({ [name]: event.currentTarget.value.trim() })}
+      />
+    </label>
+  );
+}
+
+function Totals({ report }: { report: Report }) {
+  const { totals, source, reads_since_ms: since } = report;
+  const place = source === 'bucket' ? 'in the bucket' : 'on disks, with copies';
+  const leaving = size(totals.marked_bytes + totals.deleted_bytes);
+  return (
+    <dl class="tiles">
+      <Tile name="Active series" value={count(totals.active_series)} note="excluding copies" />
+      <Tile name="Stored" value={size(totals.bytes)} note={place} />
+      {since !== null && (
+        <Tile name="Unused" value={size(totals.unused_bytes ?? 0)} note={`since ${when(since)}`} />
+      )}
+      <Tile name="Not compacted" value={size(totals.uncompacted_bytes)} note="includes copies" />
+      <Tile name="Awaiting deletion" value={leaving} note="not counted as stored" />
+    </dl>
+  );
+}
+
+function lastQuery(readers: Readers, nowMs: number): string {
+  return readers.last_query_ms === null ? 'none' : ago(nowMs - readers.last_query_ms);
+}
+
+function rulesOf(readers: Readers): string {
+  return readers.rules.join(', ') + (readers.more_rules ? ' and others' : '');
+}
+
+function Preview({ report: { preview, time_ms: nowMs } }: { report: Report }) {
+  if (!preview) return null;
+  const { saved_bytes: once, saved_bytes_per_day: daily, readers } = preview;
+  return (
+    <section class="panel saving">
+      <h2>This rule would save {once === null ? `${size(daily ?? 0)} a day` : size(once)}</h2>
+      <p class={readers.unused ? '' : 'warn'}>
+        Last query of these metrics: {lastQuery(readers, nowMs)}. Rules that may read them:{' '}
+        {rulesOf(readers) || 'none'}.
+      </p>
+      <p>Nothing was changed. To apply it, add this to the limits file:</p>
+      <code class="message">{preview.lines}</code>
+    </section>
+  );
+}
+
+function Rows({ report }: { report: Report }) {
+  const { label, rows, totals } = report;
+  const headings = [
+    'Tenant',
+    ...(label === null ? [] : [label === '__name__' ? 'Metric' : label]),
+    ...['#Active series', '#Memory', '#Stored', 'Share'],
+    ...(report.reads_since_ms === null ? [] : ['Last query', 'Rules']),
+  ];
+  const selectorOf = (value: string) =>
+    label === '__name__'
+      ? metricSelector(value)
+      : `{${labelName(label ?? '')}=${JSON.stringify(value)}}`;
+  return (
+    <section class="panel costs">
+      <Grid headings={headings}>
+        <tbody>
+          {rows.map(({ tenant, value, readers, ...row }) => (
+            <tr key={`${tenant}|${value}`}>
+              <td>
+                <a href={href('usage', { tenant })}>{tenant}</a>
+              </td>
+              {label !== null && (
+                <td class="series">
+                  <a href={href('usage', { tenant, selector: selectorOf(value) })}>
+                    {value || '(none)'}
+                  </a>
+                </td>
+              )}
+              <td class="value">{count(row.active_series)}</td>
+              <td class="value">{row.memory_bytes === null ? '?' : size(row.memory_bytes)}</td>
+              <td class="value">{size(row.bytes)}</td>
+              <td class="share" title={`${count((100 * row.bytes) / (totals.bytes || 1))}%`}>
+                <Meter share={row.bytes / (totals.bytes || 1)} />
+              </td>
+              {readers && <td>{readers.unused ? 'unused' : lastQuery(readers, report.time_ms)}</td>}
+              {readers && <td class="series">{rulesOf(readers)}</td>}
+            </tr>
+          ))}
+        </tbody>
+      </Grid>
+      <p class="faint">
+        {count(rows.length)} of {count(report.rows_matched)} rows. Memory is an estimate for one
+        copy. Click a metric to preview what a rule would save.
+      </p>
+    </section>
+  );
+}
