@@ -12,7 +12,7 @@ use super::times::{self, seconds, time_or_age_ms};
 use super::{CliError, notation, print};
 use crate::backfill::date;
 use crate::http::query_api::usage::preview::Preview;
-use crate::http::query_api::usage::{Row, UsageReport};
+use crate::http::query_api::usage::{Row, Totals, UsageReport};
 
 /// The node's `--query.timeout` ends a report earlier.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -150,17 +150,31 @@ fn summary(report: &UsageReport) -> String {
         text.extend((bytes > 0).then(|| format!("{} {what}.\n", size(bytes))));
     }
     text.extend(report.reads_since_ms.map(|ms| format!("Reads are known since {}.\n", date(ms))));
-    text.extend(report.preview.as_ref().map(preview_text));
+    text.extend(report.preview.as_ref().map(|preview| preview_text(preview, totals)));
     text
 }
 
-fn preview_text(preview: &Preview) -> String {
+/// Why the newest blocks may not show what a drop rule saves.
+fn caveat(totals: &Totals) -> &'static str {
+    if totals.active_series == 0 {
+        "None of these series is being written now.\n"
+    } else if totals.bytes == 0 {
+        "No block has these series yet, so the real saving is unknown.\n"
+    } else if totals.bytes == totals.uncompacted_bytes {
+        "That includes copies, which compaction would merge.\n"
+    } else {
+        ""
+    }
+}
+
+fn preview_text(preview: &Preview, totals: &Totals) -> String {
     let Preview { readers, lines, .. } = preview;
     let saved = size(preview.saved_bytes.or(preview.saved_bytes_per_day).unwrap_or(0));
     let mut text = match preview.cutoff_ms.map(date) {
         Some(cutoff) => format!("\nThis retention frees {saved} in blocks that end by {cutoff}.\n"),
         None => format!("\nA drop rule saves {saved} a day, judging by the newest blocks.\n"),
     };
+    text.extend(preview.saved_bytes_per_day.map(|_| caveat(totals)));
     text += &match readers.last_query_ms.map(date) {
         Some(time) => format!("A query last read these metrics at {time}.\n"),
         None => "No query is known to have read these metrics.\n".to_owned(),

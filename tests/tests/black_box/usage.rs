@@ -7,10 +7,12 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tests::bucket::{Block, blocks};
 use tests::clock::{now_ms, wait_for};
+use tests::http::{Framing, Request};
 use tests::samples::windows_of;
 use tests::{Cluster, ClusterPlan, Node, http, write};
 
 use crate::import::import;
+use crate::users::digest_of;
 
 const WAIT_LIMIT: Duration = Duration::from_secs(90);
 const DAY_MS: i64 = 86_400_000;
@@ -125,6 +127,8 @@ fn indexes_alone_give_the_bytes_and_what_a_retention_saves() {
         let saved = bytes_in(&bucket, cutoff_ms) - left;
         println!("{metric}: {} predicted, {saved} saved", preview["saved_bytes"]);
         assert!(saved > 0 && is_near(&preview["saved_bytes"], saved, 10));
+        let daily = usage(node, &["--tenant=a", "--drop", metric])["preview"].take();
+        assert!(is_near(&daily["saved_bytes_per_day"], 24 * saved, 10), "{daily}");
     }
 
     let before = usage(node, &["noisy"]);
@@ -133,12 +137,52 @@ fn indexes_alone_give_the_bytes_and_what_a_retention_saves() {
     let after = usage(node, &[]);
     assert_eq!(column(&after, "value"), json!(["exploding", "constant"]));
     assert_eq!(after["totals"]["deleted_bytes"], before["totals"]["bytes"]);
+}
 
-    stop(&mut cluster.nodes[0]);
-    std::fs::write(blocks(&bucket)[0].folder.join("index"), "damaged").unwrap();
-    std::fs::remove_dir_all(&cluster.nodes[0].data).unwrap();
+#[test]
+fn selectors_marks_and_damage_apply_to_blocks() {
+    let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
+    import_history(cluster.folder(), &METRICS, now_ms());
+    import(cluster.folder(), &cluster.folder().join("history.om"), &["--tenant=broken"]).unwrap();
+    for block in blocks(&cluster.bucket()) {
+        if block.label("tenant_id") == "broken" {
+            let index = block.folder.join("index");
+            std::fs::write(&index, vec![0; index.metadata().unwrap().len() as usize]).unwrap();
+        } else if block.times().1 < now_ms() - 7 * DAY_MS {
+            let mark = json!({"id": block.ulid, "deletion_time": now_ms() / 1000, "version": 1});
+            std::fs::write(block.folder.join("deletion-mark.json"), mark.to_string()).unwrap();
+        }
+    }
+    let mut users = [("ops", "*"), ("team", "a")].map(|(name, tenant)| {
+        json!({"username": name, "bearer_token_sha256": digest_of(name), "tenants": [tenant],
+            "permissions": ["read"]})
+    });
+    users[1]["selectors"] = json!(["noisy{team='1'}", "noisy{id=~'0|1'}"]);
+    let file = cluster.folder().join("users.yml");
+    std::fs::write(&file, json!({"users": users}).to_string()).unwrap();
+    cluster.nodes[0].flags.push(format!("--http.config={}", file.display()));
     start(&mut cluster);
-    assert!(cluster.nodes[0].ask_json(&["usage"])["warnings"].is_array());
+    let get = |token: &str, parameters: &str| -> Value {
+        let path = &format!("/api/v1/status/usage?{parameters}");
+        let bearer = format!("Bearer {token}");
+        let headers = &[("Authorization", bearer.as_str())];
+        let request = Request { method: "GET", path, headers, body: &[], framing: Framing::Length };
+        serde_json::from_str(&http::send(cluster.nodes[0].at.http, &request).unwrap().body).unwrap()
+    };
+    let all = wait_for("the listing", WAIT_LIMIT, || {
+        let all = get("ops", "");
+        if all["data"]["rows_matched"] == 3 { Ok(all) } else { Err(all.to_string()) }
+    });
+    assert!(all["warnings"].to_string().contains("2 blocks were not measured"), "{all}");
+    let one_block = bytes_in(&cluster.bucket(), i64::MAX) / 4;
+    for key in ["bytes", "marked_bytes"] {
+        assert!(is_near(&all["data"]["totals"][key], one_block, 1), "{all}");
+    }
+    let own = get("team", "");
+    assert_eq!(column(&own["data"], "block_series"), json!([21]), "{own}");
+    assert_eq!(column(&own["data"], "readers"), json!([null]));
+    assert!(own["warnings"].is_null() && own["data"]["totals"]["marked_bytes"] == 0, "{own}");
+    assert_eq!(get("team", "unused=true")["errorType"], "forbidden");
 }
 
 #[test]

@@ -90,7 +90,7 @@ export function Usage() {
         <>
           <TenantField key={tenant} tenant={tenant} />
           <Field label="Selector" name="selector" placeholder='{job="api"}' />
-          <Field label="Group by" name="by" placeholder="metric, tenant or label" />
+          <Field label="Group by" name="by" placeholder="metric, tenant, job" />
           <Choice label="Sort by" name="sort" options={SORTS} />
           <Choice label="Top" name="limit" options={LIMITS} />
           {isByMetric && (
@@ -157,12 +157,20 @@ function rulesOf(readers: Readers): string {
   return readers.rules.join(', ') + (readers.more_rules ? ' and others' : '');
 }
 
-function Preview({ report: { preview, time_ms: nowMs } }: { report: Report }) {
+function caveat(totals: Report['totals']): string {
+  if (totals.active_series === 0) return 'None of these series is being written now.';
+  if (totals.bytes === 0) return 'No block has these series yet, so the real saving is unknown.';
+  if (totals.bytes > totals.uncompacted_bytes) return 'That is the growth of the newest blocks.';
+  return 'That includes copies, which compaction would merge.';
+}
+
+function Preview({ report: { preview, totals, time_ms: nowMs } }: { report: Report }) {
   if (!preview) return null;
   const { saved_bytes: once, saved_bytes_per_day: daily, readers } = preview;
   return (
     <section class="panel saving">
       <h2>This rule would save {once === null ? `${size(daily ?? 0)} a day` : size(once)}</h2>
+      {once === null && <p>{caveat(totals)}</p>}
       <p class={readers.unused ? '' : 'warn'}>
         Last query of these metrics: {lastQuery(readers, nowMs)}. Rules that may read them:{' '}
         {rulesOf(readers) || 'none'}.
