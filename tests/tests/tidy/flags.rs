@@ -22,6 +22,7 @@ fn defined_flags(text: &str) -> Vec<String> {
     let mut found = ids(text, ".long(\"");
     found.extend(ids(text, "long = \""));
     found.extend(ids(text, "times::argument(\""));
+    found.extend(ids(text, " flag(\""));
     for rest in text.split("#[arg(long").skip(1).filter(|rest| !rest.starts_with(" =")) {
         let field = rest.split("pub ").nth(1).and_then(|rest| rest.split(':').next());
         found.extend(field.map(|name| name.replace('_', "-")));
