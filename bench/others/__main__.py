@@ -6,7 +6,7 @@ from pathlib import Path
 
 from harness import GRANARY, running
 
-from . import cold, endpoints, reads, typical, writes
+from . import cold, endpoints, packed, reads, typical, writes
 from .rivals import Programs
 from .table import Table
 
@@ -15,6 +15,7 @@ PARTS = {
     "typical-days": typical.part(typical.DAYS),
     "typical-month": typical.part(typical.MONTH),
     "blocks": typical.blocks,
+    "packed": packed.days,
     "weeks": reads.weeks,
     "weeks-wide": reads.weeks_wide,
     "hour": reads.hour,

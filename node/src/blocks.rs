@@ -14,6 +14,7 @@ use rand::{RngExt, SeedableRng};
 use storage::StorageError;
 use storage::block::{LocalBlocks, ReadOptions, SelectionCache, TimeFile, tagged};
 use storage::bucket::{CacheDir, DiskPages};
+use storage::chunk::Packing;
 use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part_erasing, turn_ms};
 use storage::head::Head;
 use ulid::Ulid;
@@ -85,9 +86,10 @@ pub struct Blocks {
     compactor: Option<Arc<Compactor>>,
     staging: Arc<Staging>,
     disk_merges: Option<DiskMerges>,
+    packing: OnceLock<Packing>,
     /// The result and the tenant of the merge that is running on the disk.
     merging: Running<(Ulid, Option<TenantName>)>,
-    resources: Resources,
+    pub(crate) resources: Resources,
     /// The reads whose memory the lists of blocks take.
     reads: OnceLock<Admission>,
     pages: Arc<DiskPages>,
@@ -163,6 +165,7 @@ impl Blocks {
             compactor,
             staging,
             disk_merges: DiskMerges::of(config),
+            packing: OnceLock::new(),
             merging: Running::default(),
             resources: Resources::new(config, env),
             reads: OnceLock::new(),

@@ -290,6 +290,7 @@ impl Start {
         let head = self.open_head(progress).await?;
         let (fatal_sender, fatal) = mpsc::unbounded_channel();
         let blocks = Blocks::open(&self.config, &self.env, &cluster, bucket).await?;
+        blocks.set_packing(self.config.packing);
         if let Some((shipping, limit)) = blocks.shipping().zip(self.config.heartbeat_period) {
             shipping.listings().backups.limit_period(limit);
         }

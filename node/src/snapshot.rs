@@ -23,6 +23,7 @@ mod records;
 mod uploading;
 
 pub(crate) use copies::check_start;
+use directory::Linked;
 pub(crate) use directory::{Directory, Folder};
 
 /// With less space, the cut could wait for the journal until somebody frees the disk.
@@ -153,11 +154,36 @@ impl Snapshots {
         let local = self.blocks.local().clone();
         let blocks = self.on_disk(move |it| it.link_blocks(&local)).await?;
         report.damage = self.known_damage();
-        report.damage.extend(blocks.iter().filter_map(directory::Linked::damage));
+        let blocks = self.unpack(blocks, &mut report.damage).await?;
+        report.damage.extend(blocks.iter().filter_map(Linked::damage));
         report.snapshot = Some(self.directory.folder_of(report.time_ms, &blocks));
         let cache = self.directory.as_cache(self.threads.blocking());
         let records = records::encode(&report, &state, &blocks, cache).await?;
         self.on_disk(move |it| it.publish(&report, &records).map(|()| report)).await
+    }
+
+    /// Replaces the links to packed blocks by standard copies, since a snapshot becomes a bucket.
+    async fn unpack(
+        &self,
+        blocks: Vec<Linked>,
+        damage: &mut Vec<String>,
+    ) -> std::result::Result<Vec<Linked>, NodeError> {
+        let (packed, mut all): (Vec<_>, Vec<_>) =
+            blocks.into_iter().partition(|block| block.meta.is_packed());
+        for Linked { meta, .. } in packed {
+            let ulid = meta.ulid;
+            let copy =
+                self.blocks.resources.standard_copy(self.directory.path_of(ulid), meta).await;
+            self.on_disk(move |it| it.unlink(ulid)).await?;
+            match copy {
+                Ok(copy) => all.push(self.on_disk(move |it| it.add_copy(&copy)).await?),
+                Err(failure) if failure.input.is_some() => {
+                    damage.push(format!("block {ulid} is left out: {failure}"))
+                }
+                Err(failure) => return Err(failure.error.into()),
+            }
+        }
+        Ok(all)
     }
 
     fn known_damage(&self) -> Vec<String> {

@@ -20,6 +20,7 @@ use node::tenants::rule_files::RuleFiles;
 use object_store::ObjectStore;
 use parking_lot::Mutex;
 use storage::block::LocalBlocks;
+use storage::chunk::Packing;
 use storage::head::Head;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -39,6 +40,8 @@ use crate::world::threads::{Slowness, Tasks};
 
 /// Share of the nodes that evaluate every query in pieces.
 const SPLITTING_PERCENT: u64 = 60;
+/// Share of the starts with `--tsdb.pack`, so that a restart may turn it on or off.
+const PACKING_PERCENT: u64 = 50;
 
 /// Port for other nodes.
 pub const GRPC_PORT: u16 = 10901;
@@ -315,6 +318,9 @@ impl Host {
         self.slowness.set_starting(start > 0);
         let mut config = self.whole_config();
         config.splits_all_queries = Random::new(self.seed).percent(SPLITTING_PERCENT);
+        if Random::new(!seed).percent(PACKING_PERCENT) {
+            config.packing = Packing::Always;
+        }
         config.has_admin_api = true;
         config.endpoints = self.endpoints.lock().clone();
         config.cluster.seeds.extend(self.added_seeds.lock().iter().cloned());

@@ -3,7 +3,7 @@
 //! Floats are written and read as XOR chunks (encoding 1), native histograms with integer (2) or
 //! float counts (3). Merges also write the chunks of Thanos' downsampled blocks (0xff). XOR2 chunks
 //! (4) are only read. The experimental encodings (5 and 6) are an error, which names them; they are
-//! never skipped.
+//! never skipped. Packed blocks have decimal chunks (0xfd), which are granary's own.
 //!
 //! ```
 //! let mut chunk = storage::chunk::XorEncoder::default();
@@ -19,6 +19,7 @@
 
 mod aggregates;
 mod bits;
+mod decimal;
 mod histogram;
 mod join;
 pub(crate) mod merge;
@@ -36,6 +37,8 @@ use proto::histogram::HistogramError;
 use crate::series::{Chunk, ChunkView, ENCODING_XOR};
 
 pub use aggregates::{Aggregates, ENCODING_AGGREGATES};
+pub(crate) use decimal::unpack_floats;
+pub use decimal::{ENCODING_DECIMAL, Packing, pack_floats};
 pub(crate) use histogram::encoder::{
     CHUNK_BUCKETS_MAX, HistogramEncoder, bucket_count, encode_histograms, may_follow,
 };
@@ -195,7 +198,7 @@ impl Iterator for ChunkIter<'_> {
     }
 }
 
-/// Number of samples in the header of a chunk, whose encoding may be 1 to 3.
+/// Number of samples in the header of a chunk, whose encoding may be 1 to 3, or decimal.
 pub fn sample_count(data: &[u8]) -> Result<u16, ChunkError> {
     Ok(xor::XorIter::new(data)?.count())
 }
@@ -271,6 +274,9 @@ pub fn decode_chunk_into(
     timestamps: &mut Vec<i64>,
     values: &mut Vec<f64>,
 ) -> Result<(), ChunkError> {
+    if chunk.encoding == ENCODING_DECIMAL {
+        return decimal::decode_into(chunk.data, start_ms, end_ms, timestamps, values);
+    }
     if chunk.encoding == ENCODING_XOR2 {
         let samples: Vec<(i64, f64)> = Xor2Iter::new(chunk.data)?.collect::<Result<_, _>>()?;
         let wanted = samples.into_iter().filter(|(time, _)| (start_ms..=end_ms).contains(time));

@@ -5,10 +5,12 @@
 //! one segment of the result are on the disk at a time. The result exists once its `meta.json`
 //! does.
 
+mod compare;
 pub mod disk;
 pub(crate) mod downsample;
 mod erasing;
 mod input;
+pub mod packing;
 mod series;
 mod staging;
 
@@ -23,7 +25,9 @@ use ulid::Ulid;
 use crate::StorageError;
 use crate::block::format::SEGMENT_BYTES_MAX;
 use crate::block::verify::give_way;
-use crate::block::{BlockMeta, BlockSpec, Compaction, META_FILE, MergedSymbols, MergedWriter};
+use crate::block::{
+    BlockMeta, BlockSpec, Compaction, META_FILE, MergedSymbols, MergedWriter, read_meta,
+};
 use crate::bucket::object_path;
 use crate::bucket::upload::{fetch_meta, put, size_of, verify_size};
 pub(crate) use erasing::Erasing;
@@ -43,6 +47,8 @@ const RESULT_SOURCE: &str = "compactor";
 const AHEAD_BYTES_MAX: u64 = 8 << 20;
 /// Series of the inputs that are merged before other tasks may run.
 const STEP_SERIES: usize = 1_024;
+/// About what a sample gains when it is unpacked. A constant one takes nearly nothing before.
+const UNPACKED_SAMPLE_BYTES: u64 = 1;
 
 /// The blocks to merge, and what the result is called.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -211,10 +217,13 @@ struct Merge<'a> {
 impl Merge<'_> {
     fn local_copies(&self, place: &Workplace) -> BTreeSet<Ulid> {
         let Workplace { files, local_blocks, .. } = place;
-        let inputs = self.job.inputs.iter().copied();
-        inputs
-            .filter(|ulid| files.exists(&local_blocks.join(ulid.to_string())).unwrap_or(false))
-            .collect()
+        let local = self.metas.iter().filter(|meta| {
+            let dir = local_blocks.join(meta.ulid.to_string());
+            // A packed block has the ULID of its upload, but other files.
+            files.exists(&dir).unwrap_or(false)
+                && !(meta.is_result() && read_meta(&**files, &dir).is_ok_and(|it| it.is_packed()))
+        });
+        local.map(|meta| meta.ulid).collect()
     }
 
     /// Uploads all files but the meta, which it returns. Reads the `local` inputs from the disk.
@@ -224,24 +233,35 @@ impl Merge<'_> {
         staging: &mut Staging<'_>,
         local: &BTreeSet<Ulid>,
     ) -> Result<BlockMeta, MergeError> {
-        let mut found = Vec::new();
-        for meta in &self.metas {
-            let location = if local.contains(&meta.ulid) {
+        let locations = Vec::from_iter(self.metas.iter().map(|meta| {
+            if local.contains(&meta.ulid) {
                 Location::Disk(place.files.as_ref(), &place.local_blocks)
             } else {
                 Location::Bucket(&place.store)
-            };
-            let files = self.find(meta, location).await;
+            }
+        }));
+        let written = self.run(staging, &locations).await;
+        if written.is_err() {
+            staging.discard_uploads().await;
+        }
+        written
+    }
+
+    /// Finds each input at its location, and writes the result.
+    async fn run(
+        &self,
+        staging: &mut Staging<'_>,
+        locations: &[Location<'_>],
+    ) -> Result<BlockMeta, MergeError> {
+        let mut found = Vec::new();
+        for (meta, location) in self.metas.iter().zip(locations) {
+            let files = self.find(meta, *location).await;
             if journal::planted!("name-unread-source") && files.is_err() && !found.is_empty() {
                 continue;
             }
             found.push(files?);
         }
-        let written = self.write(staging, found).await;
-        if written.is_err() {
-            staging.discard_uploads().await;
-        }
-        written
+        self.write(staging, found, locations).await
     }
 
     async fn find(
@@ -260,6 +280,7 @@ impl Merge<'_> {
         &self,
         staging: &mut Staging<'_>,
         found: Vec<InputFiles>,
+        locations: &[Location<'_>],
     ) -> Result<BlockMeta, MergeError> {
         staging.prepare(self.staging_bytes(&found, staging.keeps_files()))?;
         let (inputs, mut writer) = self.merge_symbols(staging, found).await?;
@@ -277,7 +298,13 @@ impl Merge<'_> {
         thanos.downsample.resolution = self.job.resolution_ms;
         meta.stats = stats;
         meta.thanos = Some(thanos);
+        if matches!(self.treatment, Treatment::Pack(_)) {
+            meta.mark_packed();
+        }
         meta.seal_result();
+        if self.is_compared() {
+            self.compare(locations, &meta, staging.location()).await?;
+        }
         Ok(meta)
     }
 
@@ -286,11 +313,16 @@ impl Merge<'_> {
         let growth = match self.treatment {
             Treatment::Copy(_) => 1,
             // Other encodings may be shorter than those of a result.
-            Treatment::Merge => 2,
+            Treatment::Merge | Treatment::Pack(_) | Treatment::Unpack => 2,
             // A sample that is alone in its window becomes five aggregates.
             Treatment::Downsample(_) => 8,
         };
-        let chunk_bytes: u64 = found.iter().map(InputFiles::chunk_bytes).sum();
+        let mut chunk_bytes: u64 = found.iter().map(InputFiles::chunk_bytes).sum();
+        if !matches!(self.treatment, Treatment::Pack(_)) {
+            let packed = self.metas.iter().filter(|meta| meta.is_packed());
+            chunk_bytes +=
+                packed.map(|meta| meta.stats.num_samples).sum::<u64>() * UNPACKED_SAMPLE_BYTES;
+        }
         let index_bytes: u64 = found.iter().map(InputFiles::index_bytes).sum();
         let segments = (chunk_bytes * growth).min(self.segment_bytes_max);
         // Blocks of nodes have the encodings of a result already.

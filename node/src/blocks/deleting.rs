@@ -54,8 +54,13 @@ impl Blocks {
 
     /// Whether a job whose tenant `matches` is running, on the disk or in the bucket.
     pub(crate) fn has_running_job(&self, matches: impl Fn(&str) -> bool) -> bool {
-        self.merging.any(|(_, tenant)| tenant.as_ref().is_some_and(|it| matches(it.as_str())))
+        self.is_staging(|(_, tenant)| tenant.as_ref().is_some_and(|it| matches(it.as_str())))
             || self.compactor.iter().any(|compactor| compactor.is_running(&matches))
+    }
+
+    /// Whether a merge or an upload has a temporary folder for a block and tenant that `matches`.
+    fn is_staging(&self, matches: impl Fn(&(Ulid, Option<TenantName>)) -> bool) -> bool {
+        self.merging.any(&matches) || self.shipping.iter().any(|it| it.unpacking.any(&matches))
     }
 
     /// Removes the files that failed cuts, jobs and removals have left. They may be any tenant's.
@@ -66,7 +71,7 @@ impl Blocks {
         let _cuts = self.lock_cuts().await;
         let blocks = self.clone();
         let removed = run_blocking(&*self.threads, move || {
-            let in_use = |ulid| blocks.merging.any(|(result, _)| *result == ulid);
+            let in_use = |ulid| blocks.is_staging(|(result, _)| *result == ulid);
             blocks.local.remove_leftovers(in_use)?;
             blocks.staging.clear(&*blocks.files)
         });

@@ -6,10 +6,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use journal::files::Files;
+use journal::files::{Files, parent};
 use parking_lot::Mutex;
 use storage::StorageError;
+use storage::block::BlockMeta;
 use storage::cut::PacedFiles;
+use storage::merge::MergeError;
+use storage::merge::packing::StandardCopy;
 use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
@@ -26,7 +29,7 @@ const MEMORY_SHARE: u64 = 16;
 const MEMORY_BYTES_MAX: u64 = 512 << 20;
 
 /// What a job may use. Writes and queries go first, on the cores and on the disk.
-pub(super) struct Resources {
+pub(crate) struct Resources {
     pub(super) files: Arc<dyn Files>,
     pub(super) threads: Arc<dyn Threads>,
     pub(super) memory_bytes: u64,
@@ -41,6 +44,17 @@ impl Resources {
             threads: env.threads.clone(),
             memory_bytes: (config.memory_bytes / MEMORY_SHARE).min(MEMORY_BYTES_MAX),
         }
+    }
+
+    /// Copies the packed block in `dir` to a temporary folder next to it.
+    pub(crate) async fn standard_copy(
+        &self,
+        dir: PathBuf,
+        packed: Arc<BlockMeta>,
+    ) -> Result<StandardCopy, MergeError> {
+        let files = self.files.clone();
+        let copy = async move { StandardCopy::write(files, &dir, &packed, parent(&dir)).await };
+        self.on_own_thread(copy).await?
     }
 
     /// A job computes for minutes, and blocks on the disk. It ends if its caller does.

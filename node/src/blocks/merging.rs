@@ -6,7 +6,9 @@ use std::sync::Arc;
 use storage::StorageError;
 use storage::block::BlockMeta;
 use storage::bucket::compaction::{RANGE_MS, other_compactor};
-use storage::merge::disk::{DiskJob, DiskRules, merge_on_disk_erasing, plan_disk};
+use storage::chunk::Packing;
+use storage::merge::disk::{DiskJob, DiskRules, merge_on_disk_packing, plan_disk};
+use storage::merge::packing::plan_packing;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
@@ -21,6 +23,8 @@ use crate::metrics::Metrics;
 
 /// A block expires whole, so none may be longer than this share of `--tsdb.retention`.
 const RETENTION_SHARE: i64 = 5;
+/// From this version of the cluster state on, all nodes can read the decimal chunks of a peer.
+const PACKING_VERSION: u32 = 11;
 
 /// What the flags say of merges on the disk.
 #[derive(Clone, Copy)]
@@ -52,6 +56,16 @@ fn key_of(job: &DiskJob) -> JobKey {
 }
 
 impl Blocks {
+    /// Applies `--tsdb.pack`. Only the first call counts.
+    pub(crate) fn set_packing(&self, packing: Packing) {
+        self.packing.get_or_init(|| packing);
+    }
+
+    fn packing(&self) -> Packing {
+        let is_allowed = self.cluster.state().version >= PACKING_VERSION;
+        self.packing.get().copied().filter(|_| is_allowed).unwrap_or_default()
+    }
+
     /// Runs the jobs that are due. Those that fail pause for `retry`, and twice as long each time.
     pub(crate) async fn merge_on_disk(
         self: &Arc<Self>,
@@ -97,10 +111,13 @@ impl Blocks {
         let damaged = self.damaged_blocks();
         let mut metas = self.local.list();
         metas.retain(|meta| !damaged.contains(&meta.ulid));
-        Some(plan_disk(&metas, DiskRules { range_ms, range_ms_max, now_ms }, |meta| {
+        let is_ready = |meta: &BlockMeta| {
             meta.max_time > now_ms.saturating_sub(retention_ms)
                 && self.shipping.iter().all(|shipping| shipping.is_readable(meta.ulid))
-        }))
+        };
+        let mut jobs = plan_disk(&metas, DiskRules { range_ms, range_ms_max, now_ms }, is_ready);
+        jobs.extend(plan_packing(&metas, &jobs, self.packing(), is_ready));
+        Some(jobs)
     }
 
     pub(super) fn damaged_blocks(&self) -> BTreeSet<Ulid> {
@@ -119,10 +136,19 @@ impl Blocks {
         let memory_bytes = self.resources.memory_bytes;
         let local = self.local.clone();
         let tombstones = self.final_tombstones(&inputs[0]);
+        let packing = self.packing();
         let staged = self.resources.on_own_thread(async move {
             let dir = local.dir();
-            let staged =
-                merge_on_disk_erasing(files, dir, &inputs, result, memory_bytes, &tombstones).await;
+            let staged = merge_on_disk_packing(
+                files,
+                dir,
+                &inputs,
+                result,
+                memory_bytes,
+                &tombstones,
+                packing,
+            )
+            .await;
             // The next plan goes on without a damaged block, which heals as any other.
             if let Some(input) = staged.as_ref().err().and_then(|failure| failure.input) {
                 local.verify(input).await;

@@ -10,11 +10,13 @@ use parking_lot::Mutex;
 use proto::TenantName;
 use storage::StorageError;
 use storage::block::{BlockMeta, LocalBlocks, ReadOptions};
-use storage::bucket::{BucketIndex, DiskPages, LocalBlock, is_marked, is_shipped, upload};
+use storage::bucket::{
+    BucketIndex, DiskPages, LocalBlock, Uploaded, is_marked, is_shipped, upload,
+};
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
-use super::jobs::Running;
+use super::jobs::{Resources, Running};
 use super::listings::{LIST_AGE_INTERVALS_MAX, Listings, NEW_MS_MIN, TIME_SKEW_MAX};
 use super::permit::{Expire, Permit, Upload};
 use crate::config::NodeConfig;
@@ -69,6 +71,10 @@ pub struct Shipping {
     /// logged once.
     kept: Mutex<BTreeMap<Ulid, String>>,
     uploading: Running<Ulid>,
+    /// The packed block whose standard copy is on the disk, and its tenant.
+    pub(super) unpacking: Running<(Ulid, Option<TenantName>)>,
+    /// There is one such copy at a time, to spare the disk and the cores.
+    unpacker: tokio::sync::Mutex<Resources>,
     /// See [`kept_min`].
     kept_min: Duration,
     /// Size of the parts in which larger files are uploaded.
@@ -125,6 +131,8 @@ impl Shipping {
             expired: Mutex::default(),
             kept: Mutex::default(),
             uploading: Running::default(),
+            unpacking: Running::default(),
+            unpacker: Resources::new(config, env).into(),
             kept_min: kept_min(config),
             part_bytes: config.store.part_bytes,
         }
@@ -341,10 +349,8 @@ impl Shipping {
 
     async fn upload(&self, _: &Permit<Upload>, ulid: Ulid) -> Result<(), StorageError> {
         let store = self.index.bucket().store();
-        let files = self.files.as_ref();
-        let dir = self.local.path(ulid);
         let bucket = self.destination();
-        let done = upload(store.as_ref(), files, &dir, self.part_bytes).await?;
+        let done = self.send_standard(ulid).await?;
         if !is_shipped(store.as_ref(), ulid).await? {
             return Err(StorageError::corrupt(ulid.to_string(), "it is not whole in the bucket"));
         }
@@ -357,6 +363,22 @@ impl Shipping {
         }
         tracing::info!(block = %ulid, objects = done.objects, bytes = done.bytes, "block uploaded");
         Ok(())
+    }
+
+    /// Sends a block, or its standard copy if it is packed.
+    async fn send_standard(&self, ulid: Ulid) -> Result<Uploaded, StorageError> {
+        let store = self.index.bucket().store().as_ref();
+        let dir = self.local.path(ulid);
+        let Some(packed) = self.local.meta(ulid).filter(|meta| meta.is_packed()) else {
+            return upload(store, &*self.files, &dir, self.part_bytes).await;
+        };
+        let unpacker = self.unpacker.lock().await;
+        // During an outage of the bucket, each attempt would write the copy in vain.
+        is_marked(store, ulid).await?;
+        let tenant = packed.tenant(&self.index.options().tenant_label, None).ok();
+        let _running = self.unpacking.begin((ulid, tenant));
+        let copy = unpacker.standard_copy(dir, packed).await.map_err(|failure| failure.error)?;
+        upload(store, &*self.files, &copy.dir(), self.part_bytes).await
     }
 
     /// Records that a block is whole in the bucket and returns for how long that has been known.

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use storage::chunk::Packing;
 use storage::head::{PARTITIONS_MAX, SEGMENT_BYTES_MIN};
 
 use super::NodeConfig;
 use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting, Values};
-use super::value::{duration, duration_text, path, size, size_text, within};
+use super::value::{duration, duration_text, path, size, size_text, switch, within};
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// Shortest window of a node. The head takes shorter ones, which only the simulator uses.
@@ -77,6 +78,22 @@ pub(super) const STORAGE: Section = Section {
             hidden: false,
             set: |config, values| values.put(&mut config.tsdb.retention, duration),
             get: |config| vec![duration_text(config.tsdb.retention)],
+        },
+        Setting {
+            name: "tsdb.pack",
+            kind: Kind::Bool,
+            default: Text("false"),
+            example: "true",
+            help: "Pack compacted local blocks to about half their size.",
+            more: "Values stay exact. The bucket and snapshots still get standard blocks. Without \
+                this flag, a node rewrites its packed blocks as standard ones.",
+            hidden: false,
+            set: |config, values| {
+                let packs = values.one(switch)?;
+                config.packing = if packs { Packing::IfSmaller } else { Packing::Off };
+                Ok(())
+            },
+            get: |config| vec![(config.packing != Packing::Off).to_string()],
         },
         Setting {
             name: "head.partitions",

@@ -5,6 +5,8 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use storage::chunk::Packing;
+
 use super::table::{self, DefaultValue, Kind, SECTIONS, Surroundings, settings};
 use super::{ConfigError, Effective, Inputs, Layer, MASK, NodeConfig, layers, rules};
 
@@ -26,6 +28,8 @@ pub struct Config {
     pub omits_tenant_label: bool,
     /// Whether even small queries are evaluated in pieces, for tests.
     pub splits_all_queries: bool,
+    /// Whether merges on the disk write packed blocks.
+    pub packing: Packing,
     /// A limit to the time between two heartbeats in the bucket, for tests.
     pub(crate) heartbeat_period: Option<Duration>,
     /// The file that the bucket's YAML was read from; empty for none.
@@ -64,6 +68,7 @@ impl Config {
             distributes_queries: false,
             omits_tenant_label: false,
             splits_all_queries: false,
+            packing: Packing::Off,
             heartbeat_period: None,
             bucket_file: PathBuf::new(),
             kubernetes_node: String::new(),

@@ -12,6 +12,7 @@ use query::functions::rfc3339;
 use serde::{Deserialize, Serialize};
 use storage::block::{BlockMeta, LocalBlocks, META_FILE};
 use storage::bucket::CacheDir;
+use storage::merge::packing::StandardCopy;
 use ulid::Ulid;
 
 use super::Report;
@@ -117,7 +118,7 @@ impl Directory {
             }
             if wanted.keys().all(|ulid| linked.contains_key(ulid)) {
                 for replaced in linked.keys().filter(|ulid| !wanted.contains_key(ulid)) {
-                    self.files.remove_dir_all(&self.unfinished().join(replaced.to_string()))?;
+                    self.unlink(*replaced)?;
                 }
                 return Ok(wanted.keys().filter_map(|ulid| linked.remove(ulid)).collect());
             }
@@ -128,7 +129,7 @@ impl Directory {
     /// `None` if the node has removed the block meanwhile.
     fn link_block(&self, local: &LocalBlocks, meta: &Arc<BlockMeta>) -> io::Result<Option<Linked>> {
         let from = local.path(meta.ulid);
-        let to = self.unfinished().join(meta.ulid.to_string());
+        let to = self.path_of(meta.ulid);
         self.files.create_dir_all(&to.join(CHUNKS_DIRECTORY))?;
         let chunks = unless_gone(self.files.list(&from.join(CHUNKS_DIRECTORY)))?;
         let chunks = chunks.iter().flatten().map(|it| format!("{CHUNKS_DIRECTORY}/{}", it.name));
@@ -144,6 +145,26 @@ impl Directory {
             return self.files.remove_dir_all(&to).map(|()| None);
         }
         Ok(Some(Linked { meta: meta.clone(), sizes }))
+    }
+
+    /// The folder of a block in the unfinished snapshot.
+    pub(super) fn path_of(&self, block: Ulid) -> PathBuf {
+        self.unfinished().join(block.to_string())
+    }
+
+    pub(super) fn unlink(&self, block: Ulid) -> io::Result<()> {
+        self.files.remove_dir_all(&self.path_of(block))
+    }
+
+    pub(super) fn add_copy(&self, copy: &StandardCopy) -> io::Result<Linked> {
+        let meta = Arc::new(copy.meta().clone());
+        let to = self.path_of(meta.ulid);
+        self.files.rename(&copy.dir(), &to)?;
+        let mut sizes = BTreeMap::new();
+        for name in meta.file_bytes().into_keys().chain([META_FILE]) {
+            sizes.insert(name.to_owned(), self.files.len(&to.join(name))?);
+        }
+        Ok(Linked { meta, sizes })
     }
 
     /// Adds the records and the report, makes everything durable, and names the snapshot.

@@ -5,6 +5,7 @@
 //! referenced chunk is there, and every checksum is right. The samples of each series are in order
 //! and within the block's times, and there are as many as the meta says. No chunk of histograms
 //! goes on over a counter reset: Prometheus and Thanos look for resets only between chunks.
+//! No chunk is packed, since they could not read it.
 
 use std::collections::BTreeMap;
 
@@ -12,6 +13,7 @@ use bytes::Bytes;
 use proto::Matcher;
 use storage::StorageError;
 use storage::block::{Block, BlockMeta, META_FILE, MemorySource, ReadAt, ReadOptions};
+use storage::chunk::ENCODING_DECIMAL;
 use storage::series::{Selection, SeriesChunks};
 
 use super::{Contents, add_samples};
@@ -79,6 +81,9 @@ fn read_block(
     let block = open_block(objects, ulid, &meta, options)?;
     let all = block.select(&everything()).map_err(text)?;
     check_postings(&block, &all)?;
+    if has_packed_chunk(&all) {
+        return Err("it has a packed chunk".to_owned());
+    }
     let mut samples = 0;
     for series in &all {
         samples += read_series(series, &meta, contents)?;
@@ -87,6 +92,10 @@ fn read_block(
         return Err(format!("it has {samples} samples, not {}", meta.stats.num_samples));
     }
     Ok(meta)
+}
+
+pub(crate) fn has_packed_chunk(all: &[SeriesChunks]) -> bool {
+    all.iter().flat_map(|series| &series.chunks).any(|chunk| chunk.encoding == ENCODING_DECIMAL)
 }
 
 /// Opens a block whose files are among the objects.

@@ -11,7 +11,7 @@ use storage::series::SeriesChunks;
 use super::model::{Fate, Model, Sample};
 use super::site::Site;
 use crate::Violation;
-use crate::invariants::i09_bucket_whole::{everything, open_block};
+use crate::invariants::i09_bucket_whole::{everything, has_packed_chunk, open_block};
 use crate::invariants::i24_downsampling::decode;
 
 type Files = BTreeMap<String, Bytes>;
@@ -37,7 +37,7 @@ pub fn judge_blocks(
     model: &Model,
     is_gone: impl Fn(&Sample, Fate) -> bool,
 ) -> Result<(), Violation> {
-    let values = values_in(files);
+    let values = values_in(files)?;
     for (sample, fate) in &model.samples {
         match values.get(&sample.scrape.value().to_bits()) {
             Some(block) if is_gone(sample, *fate) => {
@@ -53,10 +53,15 @@ pub fn judge_blocks(
 }
 
 /// A block for the bits of each value. A downsampled window shows its minimum and maximum.
-fn values_in(files: &Files) -> BTreeMap<u64, &str> {
+fn values_in(files: &Files) -> Result<BTreeMap<u64, &str>, Violation> {
     let mut values = BTreeMap::new();
     for block in files.keys().filter_map(|path| path.strip_suffix("/meta.json")) {
-        for chunk in series_of(files, block).into_iter().flatten().flat_map(|it| it.chunks) {
+        let series = series_of(files, block).unwrap_or_default();
+        // The paths on a disk begin with their host.
+        if !block.contains(':') && has_packed_chunk(&series) {
+            return Err(Violation::new("I9", format!("block {block} of the bucket is packed")));
+        }
+        for chunk in series.into_iter().flat_map(|it| it.chunks) {
             let mut views = [Some(chunk.view()), None];
             if chunk.encoding == ENCODING_AGGREGATES {
                 let all = Aggregates::of(chunk.view()).expect("a whole chunk");
@@ -66,7 +71,7 @@ fn values_in(files: &Files) -> BTreeMap<u64, &str> {
             values.extend(samples.map(|(_, value)| (value.to_bits(), block)));
         }
     }
-    values
+    Ok(values)
 }
 
 /// `None` for a block that is half written or half removed.

@@ -14,7 +14,7 @@ use storage::head::{Head, HeadOptions};
 use storage::series::{Selection, SeriesChunks};
 use ulid::Ulid;
 
-use crate::invariants::i09_bucket_whole::DELETED_TENANT;
+use crate::invariants::i09_bucket_whole::{DELETED_TENANT, has_packed_chunk};
 use crate::invariants::{Contents, add_samples};
 use crate::workload::{SeriesKey, histogram};
 use crate::world::clock::as_ms;
@@ -36,6 +36,7 @@ pub struct SeenBlock {
     pub max_time_ms: i64,
     /// Whether it is a later part of its window.
     pub is_late: bool,
+    pub is_packed: bool,
     /// The blocks that it was made of, or itself.
     pub origins: Vec<Ulid>,
 }
@@ -81,11 +82,13 @@ pub fn read_block(
 ) -> Result<SeenBlock, StorageError> {
     let block = Block::open_dir(files, &Path::new(BLOCKS).join(ulid), options)?;
     let mut contents = Contents::new();
-    add_all(&mut contents, &block.select(&selection(&ALWAYS))?)?;
+    let all = block.select(&selection(&ALWAYS))?;
+    add_all(&mut contents, &all)?;
+    let is_packed = has_packed_chunk(&all);
     let part = block.meta().extension().and_then(|section| section.get("part")?.as_u64());
     let is_late = part.is_some_and(|number| number > 0);
     let origins = block.meta().origins().collect();
-    Ok(SeenBlock { contents, max_time_ms: block.meta().max_time, is_late, origins })
+    Ok(SeenBlock { contents, max_time_ms: block.meta().max_time, is_late, is_packed, origins })
 }
 
 /// Adds the samples of `from` with these times to `to`.

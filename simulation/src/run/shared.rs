@@ -21,11 +21,12 @@ const URGENT_ACKS_PERCENT: u64 = 4;
 const FAULT_FRESH_MS: i64 = 5_000;
 
 /// States that some runs should reach.
-pub const SOMETIMES: [&str; 34] = [
+pub const SOMETIMES: [&str; 35] = [
     "answer of PromQL exact",
     "blocks merged",
     "blocks merged by a node",
     "blocks merged on a disk",
+    "chunks packed on a disk",
     "conflict answered 400",
     "damaged block healed",
     "exemplars had to be shown",

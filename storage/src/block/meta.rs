@@ -24,6 +24,8 @@ pub const EXTENSION_CRC: &str = "granary_crc32c";
 
 /// Key of another one; see [`BlockMeta::seal_result`].
 const EXTENSION_RESULT_CRC: &str = "granary_result_crc32c";
+/// Key that only packed blocks have.
+const EXTENSION_PACKED: &str = "granary_packed";
 
 /// The first 25 of the 80 random bits in the ULIDs of granary's blocks: `GRANA` in their text.
 const TAG: u128 = 0b10000_11000_01010_10101_01010 << 55;
@@ -284,23 +286,31 @@ impl BlockMeta {
     /// Adds a checksum, which JSON lacks, of all fields that granary needs: ULID, time range,
     /// stats, labels and its own section. Other tools may change the rest.
     pub fn seal(&mut self) {
-        let crc = self.crc();
+        self.set_extension(EXTENSION_CRC, self.crc().into());
+    }
+
+    fn set_extension(&mut self, key: &str, value: Value) {
         let thanos = self.thanos.get_or_insert_default();
         let extensions = thanos.extensions.get_or_insert_with(|| serde_json::json!({}));
         if let Some(sections) = extensions.as_object_mut() {
-            sections.insert(EXTENSION_CRC.to_owned(), crc.into());
+            sections.insert(key.to_owned(), value);
         }
     }
 
     /// Adds a checksum that shows this very block to be the result of a job of granary. Thanos
     /// copies it onto other blocks, where it is wrong.
     pub fn seal_result(&mut self) {
-        let crc = self.result_crc();
-        let thanos = self.thanos.get_or_insert_default();
-        let extensions = thanos.extensions.get_or_insert_with(|| serde_json::json!({}));
-        if let Some(sections) = extensions.as_object_mut() {
-            sections.insert(EXTENSION_RESULT_CRC.to_owned(), crc.into());
-        }
+        self.set_extension(EXTENSION_RESULT_CRC, self.result_crc().into());
+    }
+
+    pub(crate) fn mark_packed(&mut self) {
+        self.set_extension(EXTENSION_PACKED, true.into());
+    }
+
+    /// Whether the block may have decimal chunks, which no other program reads.
+    pub fn is_packed(&self) -> bool {
+        let extensions = self.thanos.as_ref().and_then(|thanos| thanos.extensions.as_ref());
+        extensions.is_some_and(|sections| sections.get(EXTENSION_PACKED).is_some())
     }
 
     /// Whether a job of granary wrote the block.
@@ -325,7 +335,10 @@ impl BlockMeta {
         let labels = self.thanos.as_ref().map(|thanos| &thanos.labels);
         let times = (self.min_time, self.max_time, self.resolution_ms());
         let relied = (self.ulid.to_string(), &self.compaction.sources, times, labels);
-        crc32c::crc32c(&serde_json::to_vec(&relied).expect("plain fields can be written"))
+        let crc =
+            crc32c::crc32c(&serde_json::to_vec(&relied).expect("plain fields can be written"));
+        // So a packed block never passes for a standard one, not even with an older release.
+        if self.is_packed() { !crc } else { crc }
     }
 
     fn check_seal(&self, what: &str) -> Result<(), StorageError> {

@@ -52,7 +52,8 @@ struct Upload<'a> {
 ///
 /// # Errors
 /// `Corrupt`: the block on the disk is damaged, and nothing was sent; or an object in the bucket
-/// has another size than was sent. `Invalid`: the block is marked for deletion in the bucket.
+/// has another size than was sent. `Invalid`: the block is packed, or is marked for deletion in the
+/// bucket.
 pub async fn upload(
     store: &dyn ObjectStore,
     files: &dyn Files,
@@ -60,6 +61,10 @@ pub async fn upload(
     part_bytes: u64,
 ) -> Result<Uploaded, StorageError> {
     let meta = read_meta(files, dir)?;
+    if meta.is_packed() {
+        let text = format!("the block {} is packed, and a bucket needs a standard copy", meta.ulid);
+        return Err(StorageError::Invalid(text));
+    }
     if is_marked(store, meta.ulid).await? {
         reopen(store, meta.ulid).await?;
         check_unmarked(store, meta.ulid).await?;

@@ -2,12 +2,12 @@
 //! time than dozens of them.
 
 use super::xor::whole;
-use super::{decode_into, sample_count};
+use super::{decode_chunk_into, sample_count};
 use crate::StorageError;
 use crate::series::{Chunk, ENCODING_XOR};
 
 /// A query for one moment reads a whole chunk, so they must not grow further.
-const JOINED_SAMPLES_MAX: usize = 480;
+pub(super) const JOINED_SAMPLES_MAX: usize = 480;
 const JOINED_BYTES_MAX: usize = 2 << 10;
 
 /// A series is listed for all the time of a chunk, so a longer gap ends one, unless the samples of
@@ -21,25 +21,14 @@ pub(crate) fn join_floats(chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError
     let mut values = Vec::new();
     let mut rest = chunks.as_slice();
     while !rest.is_empty() {
-        let (run, others) = rest.split_at(joinable(rest).max(1));
+        let (run, others) =
+            rest.split_at(joinable(rest, JOINED_SAMPLES_MAX, JOINED_BYTES_MAX).max(1));
         rest = others;
         let [first, .., last] = run else {
             joined.extend_from_slice(run);
             continue;
         };
-        times.clear();
-        values.clear();
-        for chunk in run {
-            let before = times.len();
-            decode_into(&chunk.data, chunk.min_ms, chunk.max_ms, &mut times, &mut values)?;
-            if times.len() - before != usize::from(sample_count(&chunk.data)?) {
-                return Err(StorageError::corrupt(
-                    "a chunk",
-                    "its times are not those in the index",
-                ));
-            }
-        }
-        if times.is_empty() || !times.is_sorted_by(|a, b| a < b) {
+        if !decode_run(run, &mut times, &mut values)? {
             joined.extend_from_slice(run);
             continue;
         }
@@ -49,19 +38,38 @@ pub(crate) fn join_floats(chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError
     Ok(joined)
 }
 
+/// Replaces the columns by the samples of these chunks. Returns whether there are any, and their
+/// times ascend.
+pub(super) fn decode_run(
+    run: &[Chunk],
+    times: &mut Vec<i64>,
+    values: &mut Vec<f64>,
+) -> Result<bool, StorageError> {
+    times.clear();
+    values.clear();
+    for chunk in run {
+        let before = times.len();
+        decode_chunk_into(chunk.view(), chunk.min_ms, chunk.max_ms, times, values)?;
+        if times.len() - before != usize::from(sample_count(&chunk.data)?) {
+            return Err(StorageError::corrupt("a chunk", "its times are not those in the index"));
+        }
+    }
+    Ok(!times.is_empty() && times.is_sorted_by(|a, b| a < b))
+}
+
 /// How many of the first chunks fit into one.
-fn joinable(chunks: &[Chunk]) -> usize {
+pub(super) fn joinable(chunks: &[Chunk], samples_max: usize, bytes_max: usize) -> usize {
     let mut samples = 0;
     let mut bytes = 0;
     let mut reach_ms = i64::MAX;
     let fitting = chunks.iter().take_while(|chunk| {
-        let own = sample_count(&chunk.data).map_or(JOINED_SAMPLES_MAX + 1, usize::from);
+        let own = sample_count(&chunk.data).map_or(samples_max + 1, usize::from);
         samples += own;
         bytes += chunk.data.len();
         let follows = chunk.min_ms <= reach_ms;
         let interval_ms = chunk.max_ms.saturating_sub(chunk.min_ms) / own.max(1) as i64;
         reach_ms = chunk.max_ms.saturating_add(GAP_MS_MAX.max(interval_ms.saturating_mul(2)));
-        let has_room = samples <= JOINED_SAMPLES_MAX && bytes <= JOINED_BYTES_MAX;
+        let has_room = samples <= samples_max && bytes <= bytes_max;
         chunk.encoding == ENCODING_XOR && follows && has_room
     });
     fitting.count()

@@ -7,8 +7,8 @@ use proto::histogram::FloatHistogram;
 use proto::{STALE_NAN_BITS, cmp_values};
 
 use super::{
-    ChunkError, ChunkIter, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, ENCODING_XOR2,
-    HistogramIter, Xor2Iter,
+    ChunkError, ChunkIter, ENCODING_DECIMAL, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM,
+    ENCODING_XOR2, HistogramIter, Xor2Iter, decimal,
 };
 use crate::series::Chunk;
 
@@ -43,6 +43,12 @@ pub fn for_each_sample(chunk: &Chunk, mut visit: impl FnMut(i64, Value)) -> Resu
                 visit(time_ms, histogram.map_or(stale.clone(), Value::Histogram));
             }
             Ok(())
+        }
+        ENCODING_DECIMAL => {
+            let mut times = Vec::new();
+            let mut values = Vec::new();
+            decimal::decode_into(&chunk.data, i64::MIN, i64::MAX, &mut times, &mut values)?;
+            visit_floats(times.into_iter().zip(values).map(Ok), visit)
         }
         ENCODING_XOR2 => visit_floats(Xor2Iter::new(&chunk.data)?, visit),
         other => visit_floats(ChunkIter::new(other, &chunk.data)?, visit),

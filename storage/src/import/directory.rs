@@ -14,6 +14,7 @@ use super::{Importer, Progress};
 use crate::StorageError;
 use crate::block::{BlockMeta, COPY_LABEL, META_BYTES_MAX, META_FILE};
 use crate::bucket::DELETION_MARK_FILE;
+use crate::merge::packing::StandardCopy;
 
 /// Most listings of the directory.
 const ROUNDS_MAX: usize = 100;
@@ -23,6 +24,7 @@ const NO_TOMBSTONES_BYTES: u64 = 9;
 const TOMBSTONES: &str = "it has deleted series (tombstones), which would show again. Let \
     Prometheus apply them: with --web.enable-admin-api, POST to \
     /api/v1/admin/tsdb/clean_tombstones. Then import again";
+const PACKED: &str = "it is packed, so it must be copied: give a writable --tmp-dir";
 
 /// What the rounds of one directory remember.
 #[derive(Default)]
@@ -166,7 +168,14 @@ impl Importer<'_> {
         if bytes > NO_TOMBSTONES_BYTES || local.stats.num_tombstones > 0 {
             return Err(StorageError::Invalid(TOMBSTONES.to_owned()));
         }
-        let block = self.verified_or_repaired(dir, local, meta, scratch).await?;
+        let block = if local.is_packed() {
+            let scratch = scratch.ok_or_else(|| StorageError::Invalid(PACKED.to_owned()))?;
+            let copy = StandardCopy::write(self.files.clone(), dir, local, scratch).await;
+            let copy = copy.map_err(|failure| failure.error)?;
+            self.open_copy(&copy.dir(), copy.meta().clone(), meta).await?
+        } else {
+            self.verified_or_repaired(dir, local, meta, scratch).await?
+        };
         self.keeping_own_labels(block, meta, scratch).await
     }
 

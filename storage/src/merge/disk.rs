@@ -18,6 +18,7 @@ use super::{Erasing, INDEX_BYTES_MAX, INPUTS_MAX, Merge, MergeError, MergeJob};
 use crate::StorageError;
 use crate::block::format::{INDEX_FILE, SEGMENT_BYTES_MAX};
 use crate::block::{BlockMeta, CREATION_SUFFIX, publish};
+use crate::chunk::Packing;
 
 /// Short ranges in a long one: 8 hours in 2 days.
 const SHORT_RANGES: i64 = 6;
@@ -159,32 +160,50 @@ pub async fn merge_on_disk_erasing(
     memory_bytes: u64,
     tombstones: &[Tombstone],
 ) -> Result<StagedBlock, MergeError> {
+    merge_on_disk_packing(files, dir, inputs, ulid, memory_bytes, tombstones, Packing::Off).await
+}
+
+/// [`merge_on_disk_erasing`], whose result may be a packed block.
+pub async fn merge_on_disk_packing(
+    files: Arc<dyn Files>,
+    dir: &Path,
+    inputs: &[Arc<BlockMeta>],
+    ulid: Ulid,
+    memory_bytes: u64,
+    tombstones: &[Tombstone],
+    packing: Packing,
+) -> Result<StagedBlock, MergeError> {
+    let metas = Vec::from_iter(inputs.iter().map(|meta| BlockMeta::clone(meta)));
+    let merge = Merge {
+        job: &job_of(&metas, ulid)?,
+        metas,
+        treatment: if packing == Packing::Off {
+            Treatment::Merge
+        } else {
+            Treatment::Pack(packing)
+        },
+        erasing: Erasing { tombstones, options: None },
+        memory_bytes,
+        segment_bytes_max: SEGMENT_BYTES_MAX,
+    };
+    let locations = vec![Location::Disk(files.as_ref(), dir); inputs.len()];
+    // The next start removes a folder of this name.
+    let mut staging = Staging::on_disk(files.clone(), dir.join(format!("{ulid}{CREATION_SUFFIX}")));
+    let meta = merge.run(&mut staging, &locations).await?;
+    Ok(StagedBlock { staging, dir: dir.to_owned(), meta })
+}
+
+pub(super) fn job_of(inputs: &[BlockMeta], ulid: Ulid) -> Result<MergeJob, StorageError> {
     let first = inputs.first().and_then(|meta| meta.thanos.as_ref());
     let first = first.ok_or_else(|| StorageError::Invalid("a merge needs blocks".to_owned()))?;
-    let job = MergeJob {
+    Ok(MergeJob {
         inputs: inputs.iter().map(|meta| meta.ulid).collect(),
         ulid,
         labels: first.labels.clone(),
         is_of_nodes: true,
         resolution_ms: 0,
         repaired: Vec::new(),
-    };
-    let merge = Merge {
-        job: &job,
-        metas: inputs.iter().map(|meta| BlockMeta::clone(meta)).collect(),
-        treatment: Treatment::Merge,
-        erasing: Erasing { tombstones, options: None },
-        memory_bytes,
-        segment_bytes_max: SEGMENT_BYTES_MAX,
-    };
-    let mut found = Vec::new();
-    for meta in inputs {
-        found.push(merge.find(meta, Location::Disk(files.as_ref(), dir)).await?);
-    }
-    // The next start removes a folder of this name.
-    let mut staging = Staging::on_disk(files, dir.join(format!("{ulid}{CREATION_SUFFIX}")));
-    let meta = merge.write(&mut staging, found).await?;
-    Ok(StagedBlock { staging, dir: dir.to_owned(), meta })
+    })
 }
 
 #[cfg(test)]

@@ -41,6 +41,10 @@ impl InputErasure {
 impl Erasing<'_> {
     pub(super) const NOTHING: Erasing<'static> = Erasing { tombstones: &[], options: None };
 
+    pub(super) fn labels_of_all(&self, meta: &BlockMeta) -> Vec<(String, String)> {
+        self.options.map(|options| meta.labels_of_all(options)).unwrap_or_default()
+    }
+
     /// `result` has the times of all inputs. A tombstone between two of them matters too, because
     /// their chunks must not be joined across it.
     pub(super) async fn of_input(
@@ -57,7 +61,7 @@ impl Erasing<'_> {
             return Ok(erasure);
         }
         let failed = |error| blame(meta.ulid, error);
-        let of_all = self.options.map(|options| meta.labels_of_all(options)).unwrap_or_default();
+        let of_all = self.labels_of_all(meta);
         let source = InputFiles::find(meta, location).await?.into_index();
         let index = Index::open(source).await.map_err(failed)?;
         for tombstone in tombstones {

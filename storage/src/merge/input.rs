@@ -27,6 +27,8 @@ use crate::series::Chunk;
 pub(super) enum Location<'a> {
     /// Below this folder.
     Disk(&'a dyn Files, &'a Path),
+    /// In this very folder.
+    Folder(&'a dyn Files, &'a Path),
     Bucket(&'a Arc<dyn ObjectStore>),
 }
 
@@ -35,7 +37,7 @@ pub(super) struct InputFiles {
     ulid: Ulid,
     stats: BlockStats,
     index: Source,
-    segments: Vec<Source>,
+    pub(super) segments: Vec<Source>,
     pub(super) erasure: InputErasure,
 }
 
@@ -75,6 +77,7 @@ impl InputFiles {
                 Location::Disk(files, dir) => {
                     open_local(files, &dir.join(ulid.to_string()).join(&name))?
                 }
+                Location::Folder(files, dir) => open_local(files, &dir.join(&name))?,
                 Location::Bucket(store) => open_object(store, ulid, &name).await?,
             };
             let reason = match (source, stated_bytes) {

@@ -11,7 +11,9 @@ use super::input::Input;
 use crate::StorageError;
 use crate::block::MergedWriter;
 use crate::block::index::LabelReference;
-use crate::chunk::{for_each_sample, join_floats, merge_chunks};
+use crate::chunk::{
+    Packing, for_each_sample, join_floats, merge_chunks, pack_floats, unpack_floats,
+};
 use crate::erase::trim;
 use crate::series::Chunk;
 
@@ -20,6 +22,10 @@ use crate::series::Chunk;
 pub(super) enum Treatment {
     /// Raw chunks stay raw.
     Merge,
+    /// The same, and floats become decimal chunks.
+    Pack(Packing),
+    /// Decimal chunks become XOR chunks, and nothing is joined.
+    Unpack,
     /// Raw chunks are merged, then downsampled to so many milliseconds.
     Downsample(i64),
     /// Chunks that are downsampled to so many milliseconds stay as they are.
@@ -28,21 +34,33 @@ pub(super) enum Treatment {
 
 impl Treatment {
     fn apply(self, chunks: Vec<Chunk>, deleted: &DeletedTimes) -> Result<Vec<Chunk>, StorageError> {
+        let chunks = unpack_floats(chunks)?;
         match self {
             Treatment::Merge => trim(join_floats(merge_chunks(chunks)?)?, deleted, 0),
+            Treatment::Pack(packing) => by_side(chunks, deleted, |side| pack_floats(side, packing)),
+            Treatment::Unpack => trim(chunks, deleted, 0),
             Treatment::Downsample(to_ms) => {
-                // No chunk may span a deleted range, or the result would be rewritten again.
-                let raw = trim(merge_chunks(chunks)?, deleted, 0)?;
-                let side_of = |chunk: &Chunk| deleted.ranges_before(chunk.min_ms);
-                let mut all = Vec::new();
-                for side in raw.chunk_by(|a, b| side_of(a) == side_of(b)) {
-                    all.append(&mut downsample(side, to_ms)?);
-                }
-                Ok(all)
+                by_side(chunks, deleted, |side| downsample(side, to_ms))
             }
             Treatment::Copy(resolution_ms) => trim(chunks, deleted, resolution_ms),
         }
     }
+}
+
+/// Converts the kept samples on each side of the deleted ranges. No chunk may span such a range, or
+/// the result would be rewritten again.
+fn by_side(
+    chunks: Vec<Chunk>,
+    deleted: &DeletedTimes,
+    convert: impl Fn(&[Chunk]) -> Result<Vec<Chunk>, StorageError>,
+) -> Result<Vec<Chunk>, StorageError> {
+    let raw = trim(merge_chunks(chunks)?, deleted, 0)?;
+    let side_of = |chunk: &Chunk| deleted.ranges_before(chunk.min_ms);
+    let mut all = Vec::new();
+    for side in raw.chunk_by(|a, b| side_of(a) == side_of(b)) {
+        all.append(&mut convert(side)?);
+    }
+    Ok(all)
 }
 
 /// The inputs, each at its first series that is not written yet.

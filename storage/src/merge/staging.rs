@@ -8,6 +8,7 @@ use journal::files::{Files, OpenMode};
 use ulid::Ulid;
 
 use super::Workplace;
+use super::input::Location;
 use crate::StorageError;
 use crate::block::BlockFile;
 use crate::bucket::upload::put_file;
@@ -35,6 +36,14 @@ impl<'a> Staging<'a> {
 
     pub(super) fn keeps_files(&self) -> bool {
         self.bucket.is_none()
+    }
+
+    /// Where the finished files are.
+    pub(super) fn location(&self) -> Location<'_> {
+        match self.bucket {
+            Some((place, _)) => Location::Bucket(&place.store),
+            None => Location::Folder(self.files.as_ref(), &self.dir),
+        }
     }
 
     /// Makes the folder empty. The disk must have room for twice `needed_bytes`, so that a job

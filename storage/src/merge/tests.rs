@@ -1,5 +1,6 @@
 //! Merges between a disk and a bucket in memory.
 
+mod compared;
 mod faults;
 mod foreign;
 

@@ -10,6 +10,7 @@ mod graphs;
 mod histograms;
 mod interruptions;
 mod kinds;
+mod packed;
 mod retention;
 mod series;
 

@@ -177,6 +177,9 @@ impl BlockWatch {
             for ulid in names.iter().filter(|ulid| !before.contains(ulid)) {
                 let is_late = seen.block(index, host, ulid).is_some_and(|block| block.is_late);
                 shared.sometimes(if is_late { "late part cut" } else { "window cut" });
+                if seen.block(index, host, ulid).is_some_and(|block| block.is_packed) {
+                    shared.sometimes("chunks packed on a disk");
+                }
             }
             let damaged_ms = shared.health.hosts[index].damaged_ms;
             let is_damaged = damaged_ms.is_some_and(|damaged_ms| damaged_ms >= before_ms);

@@ -16,7 +16,9 @@ use crate::StorageError;
 use crate::block::format::{CHUNKS_DIR, INDEX_FILE};
 use crate::block::index::{ChunkLocation, LabelReference};
 use crate::block::{BlockFile, BlockStats, IndexStats, ThanosMeta};
-use crate::chunk::{Aggregates, CHUNK_BYTES_MAX, ChunkError, ENCODING_AGGREGATES, sample_count};
+use crate::chunk::{
+    Aggregates, CHUNK_BYTES_MAX, ChunkError, ENCODING_AGGREGATES, ENCODING_DECIMAL, sample_count,
+};
 use crate::series::{Chunk, ENCODING_XOR};
 
 /// Collects the symbols of the new block.
@@ -144,7 +146,7 @@ pub(crate) fn samples_of(chunk: &Chunk) -> Result<u16, ChunkError> {
 
 fn has_floats(chunk: &Chunk) -> Result<bool, ChunkError> {
     if chunk.encoding != ENCODING_AGGREGATES {
-        return Ok(chunk.encoding == ENCODING_XOR);
+        return Ok([ENCODING_XOR, ENCODING_DECIMAL].contains(&chunk.encoding));
     }
     Ok(Aggregates::of(chunk.view())?.sum.is_none_or(|sum| sum.encoding == ENCODING_XOR))
 }
