@@ -37,8 +37,8 @@ use proto::histogram::HistogramError;
 use crate::series::{Chunk, ChunkView, ENCODING_XOR};
 
 pub use aggregates::{Aggregates, ENCODING_AGGREGATES};
-pub(crate) use decimal::unpack_floats;
-pub use decimal::{ENCODING_DECIMAL, Packing, pack_floats};
+pub use decimal::{ENCODING_DECIMAL, Packing};
+pub(crate) use decimal::{pack_floats, unpack_floats};
 pub(crate) use histogram::encoder::{
     CHUNK_BUCKETS_MAX, HistogramEncoder, bucket_count, encode_histograms, may_follow,
 };

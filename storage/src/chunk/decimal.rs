@@ -29,7 +29,10 @@ pub enum Packing {
 }
 
 /// Joins and packs the XOR chunks among sorted chunks that do not overlap.
-pub fn pack_floats(mut chunks: &[Chunk], packing: Packing) -> Result<Vec<Chunk>, StorageError> {
+pub(crate) fn pack_floats(
+    mut chunks: &[Chunk],
+    packing: Packing,
+) -> Result<Vec<Chunk>, StorageError> {
     let mut all = Vec::new();
     let mut times = Vec::new();
     let mut values = Vec::new();

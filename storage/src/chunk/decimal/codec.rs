@@ -11,7 +11,8 @@ const POWERS: [f64; 16] =
     [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15];
 /// Values from which the encoder guesses the number of decimals.
 const PROBES: usize = 16;
-/// The corrections that the encoder tries to stay within. A sum of decimals is off in its last bits.
+/// Limits for the corrections, which the encoder tries in turn.
+/// A sum of decimals is off in its last bits.
 const TOLERANCES: [u64; 3] = [0, 1 << 8, 1 << 22];
 /// A column of zeros.
 const ZEROS: [u8; 5] = [0, 2, 0, 0, 0];
