@@ -31,6 +31,8 @@ const ROUTINE_DELAY_MS: i64 = 60_000;
 #[non_exhaustive]
 pub struct PendingCutoffs {
     cutoffs: Cutoffs,
+    /// Since when the limits file has had other rules than the last final ones.
+    changed_ms: Option<i64>,
     /// Cluster time when they become final.
     pub final_ms: i64,
     /// The positions of the rules that expire more than the passing days would.
@@ -76,9 +78,10 @@ struct OfTenant {
     /// The oldest first. Earlier rules stay, because any disk may come back with their samples.
     finals: Vec<Cutoffs>,
     pending: Option<PendingCutoffs>,
-    /// Without and with the pending ones.
     #[serde(skip)]
-    tombstones: [OnceLock<Arc<Tombstones>>; 2],
+    hiding: OnceLock<Arc<Tombstones>>,
+    #[serde(skip)]
+    erasing: OnceLock<Vec<Tombstone>>,
 }
 
 impl PartialEq for OfTenant {
@@ -94,6 +97,12 @@ impl PendingCutoffs {
     pub fn shorter_rules(&self) -> impl Iterator<Item = &RetentionRule> {
         self.shorter.iter().filter_map(|at| self.cutoffs.rules.get(*at))
     }
+
+    /// The rules that spare some series from those.
+    pub fn sparing_rules(&self) -> impl Iterator<Item = &RetentionRule> {
+        let longer = Vec::from_iter(self.shorter.iter().flat_map(|at| self.cutoffs.longer(*at)));
+        self.cutoffs.rules.iter().filter(move |rule| longer.contains(rule))
+    }
 }
 
 impl CutoffChange {
@@ -106,10 +115,21 @@ impl CutoffChange {
 }
 
 impl OfTenant {
-    fn tombstones(&self, with_pending: bool) -> &Arc<Tombstones> {
-        self.tombstones[usize::from(with_pending)].get_or_init(|| {
-            let pending = self.pending.iter().filter(|_| with_pending).map(|it| &it.cutoffs);
-            let all = Vec::from_iter(self.finals.iter().chain(pending).cloned());
+    fn changed_ms(&self) -> Option<i64> {
+        self.pending.as_ref()?.changed_ms
+    }
+
+    /// A rule that was removed must not erase history that is imported or adopted later.
+    fn erasing(&self) -> &[Tombstone] {
+        let current = self.finals.last().filter(|_| self.changed_ms().is_none());
+        self.erasing.get_or_init(|| current.into_iter().flat_map(Cutoffs::tombstones).collect())
+    }
+
+    fn hiding(&self) -> &Arc<Tombstones> {
+        self.hiding.get_or_init(|| {
+            let mut all = self.finals.clone();
+            all.last_mut().into_iter().for_each(|last| last.ended_ms = self.changed_ms());
+            all.extend(self.pending.iter().map(|pending| pending.cutoffs.clone()));
             let each = all.iter().enumerate().flat_map(|(number, own)| {
                 own.beyond(&all[number + 1..]).filter_map(|at| own.tombstone(at))
             });
@@ -151,7 +171,9 @@ impl OfTenant {
             wait_ms = 0;
         }
         let final_ms = now_ms.saturating_add(wait_ms);
-        Some(CutoffChange::Propose(PendingCutoffs { cutoffs, final_ms, shorter }))
+        let has_changed = last.is_none_or(|last| last.rules != rules);
+        let changed_ms = has_changed.then(|| self.changed_ms().unwrap_or(now_ms));
+        Some(CutoffChange::Propose(PendingCutoffs { cutoffs, changed_ms, final_ms, shorter }))
     }
 
     fn apply(&mut self, change: &CutoffChange) {
@@ -162,7 +184,7 @@ impl OfTenant {
                 let Some(due) = self.pending.take_if(|it| it.final_ms == *final_ms) else { return };
                 let new = [due.cutoffs];
                 self.finals.retain(|earlier| earlier.beyond(&new).next().is_some());
-                self.finals.iter_mut().for_each(|it| _ = it.ended_ms.get_or_insert(*final_ms));
+                self.finals.iter_mut().for_each(|it| it.ended_ms = it.ended_ms.or(due.changed_ms));
                 self.finals.extend(new);
                 self.finals.drain(..self.finals.len().saturating_sub(FINAL_MAX));
             }
@@ -224,7 +246,7 @@ impl ClusterState {
         wanted: impl Fn(&str) -> bool,
     ) -> impl Iterator<Item = (&str, &Arc<Tombstones>)> {
         let own = self.cutoffs.0.iter().filter(move |(tenant, _)| wanted(tenant));
-        own.map(|(tenant, own)| (tenant.as_str(), own.tombstones(true)))
+        own.map(|(tenant, own)| (tenant.as_str(), own.hiding()))
     }
 
     /// What may be erased from a tenant's block that ends before `max_time`. A block that reaches
@@ -234,7 +256,7 @@ impl ClusterState {
         tenant: &str,
         max_time: i64,
     ) -> impl Iterator<Item = &Tombstone> + use<'_> {
-        let all = self.cutoffs.0.get(tenant).into_iter().flat_map(|it| it.tombstones(false).all());
+        let all = self.cutoffs.0.get(tenant).into_iter().flat_map(|it| it.erasing());
         all.filter(move |tombstone| max_time <= tombstone.end_ms + 1)
     }
 

@@ -34,6 +34,17 @@ pub(super) fn deletions_of_series(state: &ClusterState) -> impl Iterator<Item = 
     })
 }
 
+/// A line for each tenant whose retention rules have let samples expire.
+pub(super) fn expired_series(state: &ClusterState) -> impl Iterator<Item = String> {
+    state.cutoffs(|_| true).filter_map(|(tenant, cutoffs)| {
+        Some(format!(
+            "the samples of tenant {tenant} that its retention rules cover, up to {}. Rules that \
+             were removed only hide theirs",
+            time(cutoffs.last_ms()? + 1)
+        ))
+    })
+}
+
 /// The first lines, and the number of the others.
 pub(super) fn shortened(lines: impl IntoIterator<Item = String>) -> Vec<String> {
     let mut lines = Vec::from_iter(lines);

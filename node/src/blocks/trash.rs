@@ -8,7 +8,7 @@ use storage::bucket::{RemovalRules, Trash, TrashReason};
 
 use super::Blocks;
 use super::agreed::{deleted_tenants, done, leased_ms, try_again};
-use super::reports::{deletions_of_series, shortened, time};
+use super::reports::{deletions_of_series, expired_series, shortened, time};
 
 /// A leader with an earlier release erases such blocks at once.
 pub(crate) const NO_TRASH_YET: &str = "until all nodes run 0.5, blocks of a deleted tenant that turn \
@@ -50,7 +50,9 @@ impl Blocks {
         let mut trash = self.trash().unwrap_or_default();
         let has_trash = self.cluster.state().records_custody();
         trash.retain(|one| has_trash || one.reason == TrashReason::Expired);
-        shortened(deletions_of_series(&self.cluster.state()).chain(trash.iter().map(line_of)))
+        let state = self.cluster.state();
+        let series = deletions_of_series(&state).chain(expired_series(&state));
+        shortened(series.chain(trash.iter().map(line_of)))
     }
 
     /// Lets queries read the blocks in the trash that are a deleted tenant's.

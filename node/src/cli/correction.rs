@@ -67,6 +67,7 @@ pub(super) struct Begun {
 struct Difference {
     series_before: usize,
     series_after: usize,
+    cutoff_ms: Option<i64>,
 }
 
 /// What a node has found in one hour.
@@ -217,9 +218,12 @@ impl Scope<'_> {
         let body = insist(|| self.step(begun, listed_ms, true)).map_err(unchanged)?;
         let found: ApiResponse<Difference> = serde_json::from_slice(&body)
             .map_err(|error| unchanged(format!("the node's response is invalid: {error}")))?;
-        let Difference { series_before, series_after } = found.data;
+        let Difference { series_before, series_after, cutoff_ms } = found.data;
         let Review { markers, holes } = self.review(begun, listed_ms).map_err(unchanged)?;
         eprintln!("This replaces {series_before} series {} with {series_after}.", self.heading());
+        if let Some(time) = cutoff_ms.map(date) {
+            eprintln!("warning: a retention rule may hide and erase new samples before {time}");
+        }
         if !holes.is_empty() {
             eprintln!("{} series lose samples without a replacement, such as:", holes.len());
         }

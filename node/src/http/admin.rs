@@ -204,6 +204,7 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
     warnings.extend(files::issuer_warnings(&request));
     warnings.extend(endpoints::warnings(&request));
     warnings.extend(retention::warnings(&request, &edge));
+    warnings.extend(retention::idle_rules(&request, &edge).await);
     warnings.extend(pairs::warnings(&request, &edge));
     warnings.extend(snapshots.as_ref().err().cloned());
     HttpResponse::Ok().json(json!({

@@ -32,7 +32,7 @@ pub(crate) mod usage;
 
 /// The API, shared by all workers of the HTTP port.
 pub struct QueryApi {
-    querier: Arc<Querier>,
+    pub(super) querier: Arc<Querier>,
 }
 
 impl QueryApi {

@@ -17,7 +17,7 @@ use crate::config::value::duration_text;
 use crate::config::yaml::{by_name, or_default};
 use crate::config::{millis, retention};
 
-pub(crate) mod by_selector;
+mod by_selector;
 
 /// The retention rules of each tenant that has some.
 pub(crate) type RetentionRules = BTreeMap<String, Vec<RetentionRule>>;

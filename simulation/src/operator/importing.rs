@@ -151,6 +151,11 @@ impl Run {
             self.model.adoption = adoption;
         }
         self.site.pass(SETTLED_MS)?;
+        // A block that has vanished while it had no tenant is missed only now.
+        let mut unsure = self.model.samples.iter().filter(|(_, fate)| **fate == Fate::Unsure);
+        if unsure.any(|(sample, _)| matches!(sample.owner, Owner::Thanos(_))) {
+            self.accept_loss()?;
+        }
         if self.sometimes(60, "own") {
             self.own()?;
         }

@@ -57,7 +57,8 @@ impl RetentionRule {
         self.matchers.iter().map(|(name, _, value)| name.len() + value.len() + 16).sum()
     }
 
-    fn compile(&self) -> Option<Vec<Matcher>> {
+    /// Its matchers.
+    pub fn compile(&self) -> Option<Vec<Matcher>> {
         let each = self.matchers.iter().map(|(name, op, value)| Matcher::new(name, *op, value));
         let compiled = each.collect::<Result<_, _>>();
         compiled.inspect_err(|_| tracing::error!("a retention rule does not compile")).ok()
@@ -106,7 +107,7 @@ impl Cutoffs {
     }
 
     /// The earlier rules that keep their series for longer. The others expire them first anyway.
-    fn longer(&self, at: usize) -> impl Iterator<Item = &RetentionRule> {
+    pub(super) fn longer(&self, at: usize) -> impl Iterator<Item = &RetentionRule> {
         self.rules[..at].iter().filter(move |it| it.days.is_none() || it.days > self.rules[at].days)
     }
 

@@ -3,6 +3,7 @@
 use proto::{Labels, MatchOp, Matcher};
 
 use super::*;
+use crate::state::REVISION_LABEL;
 
 /// `ab7` keeps the metrics `a` and `b` for seven days, and `a0` keeps `a` for ever.
 fn rules(text: &str) -> Vec<RetentionRule> {
@@ -24,8 +25,7 @@ fn first_days(tombstones: &Tombstones) -> [i64; 2] {
 }
 
 /// Each step has a day and the rules, with a `?` if the nodes differ. The delay is two days.
-/// Returns the first days that are shown, and those that must not be erased.
-fn play(script: &str) -> [[i64; 2]; 2] {
+fn play(script: &str) -> Arc<OfTenant> {
     let mut all = TenantCutoffs::default();
     for step in script.split(", ") {
         let (day, text) = step.split_once(':').unwrap();
@@ -42,11 +42,12 @@ fn play(script: &str) -> [[i64; 2]; 2] {
     }
     let own = all.0.remove("t").unwrap_or_default();
     assert!(own.finals.len() <= 2, "{own:?}");
-    [true, false].map(|with_pending| first_days(own.tombstones(with_pending)))
+    own
 }
 
 #[test]
 fn only_rules_that_all_nodes_have_had_for_the_delay_erase_samples() {
+    // The first days that are shown, and the first ones that must not be erased.
     for (script, shown, kept) in [
         ("100: a7", [93, 0], [0, 0]),
         ("100: a7?", [0, 0], [0, 0]),
@@ -55,21 +56,39 @@ fn only_rules_that_all_nodes_have_had_for_the_delay_erase_samples() {
         ("100: a7, 102: a7?", [93, 0], [0, 0]),
         ("100: a7, 101: a6, 102: a6", [95, 0], [0, 0]),
         ("100: a7, 102: a7, 103: a7, 104: a7", [97, 0], [97, 0]),
-        // A typo, during which the earlier cutoff stands still.
-        ("100: a70, 102: a70, 103: a7", [96, 0], [32, 0]),
+        // A typo, and its correction.
+        ("100: a70, 102: a70, 103: a7", [96, 0], [0, 0]),
         ("100: a70, 102: a70, 103: a7, 104: a70", [34, 0], [34, 0]),
         // An exception is removed, moved or added.
-        ("100: a0 ab7, 102: a0 ab7, 103: ab7", [96, 96], [0, 95]),
-        ("100: a50 ab7, 102: a50 ab7, 103: ab7 a50", [96, 96], [52, 95]),
-        ("100: ab7, 102: ab7, 103: a0 ab7", [95, 96], [95, 96]),
+        ("100: a0 ab7, 102: a0 ab7, 103: ab7", [96, 96], [0, 0]),
+        ("100: a50 ab7, 102: a50 ab7, 103: ab7 a50", [96, 96], [0, 0]),
+        ("100: ab7, 102: ab7, 103: a0 ab7", [95, 96], [0, 96]),
         // Final cutoffs never move back, and a rule that returns waits again.
-        ("100: a7, 102: a7, 103: a70", [95, 0], [95, 0]),
-        ("100: a7, 102: a7, 103:, 104: a7", [97, 0], [95, 0]),
+        ("100: a7, 102: a7, 103: a70", [95, 0], [33, 0]),
+        ("100: a7, 102: a7, 103:, 104: a7", [97, 0], [0, 0]),
         // A clock jumps.
         ("100: a7, 102: a7, 400: a7", [393, 0], [95, 0]),
         ("100: a7, 102: a7, 400: a7, 103: a7", [96, 0], [96, 0]),
     ] {
-        assert_eq!(play(script), [shown, kept], "{script}");
+        let own = play(script);
+        let erasing = Tombstones::new(own.erasing().to_vec());
+        assert_eq!([&**own.hiding(), &erasing].map(first_days), [shown, kept], "{script}");
+    }
+}
+
+#[test]
+fn a_correction_refills_the_times_of_a_rule_as_soon_as_that_is_removed() {
+    let revision = format!("{:011x}00000", 103 * DAY_MS + 1);
+    let labels = Labels::from_pairs([("__name__", "a"), (REVISION_LABEL, &revision)]).unwrap();
+    for (rest, is_hidden) in [
+        ("a7", true),
+        ("", false),
+        ("b7", false),
+        ("b7, 104: b6, 106: b6", false),
+        ("b7, 104: a7", true),
+    ] {
+        let own = play(&format!("100: a7, 102: a7, 103: {rest}"));
+        assert_eq!(own.hiding().covers(&labels, 0), is_hidden, "{rest}");
     }
 }
 

@@ -1,12 +1,25 @@
 //! Warns of what a shorter retention deletes, and ends its wait.
 
+use std::time::Duration;
+
 use actix_web::{HttpRequest, HttpResponse, web};
 use cluster::Answer;
-use cluster::state::ExpiryChange;
+use cluster::state::{ExpiryChange, RetentionRule};
+use proto::TenantName;
+use proto::labels::METRIC_NAME;
 use serde_json::json;
+use tokio::time::timeout;
 
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
+use crate::http::query_api::QueryApi;
+use crate::read::endpoints::Reach;
+use crate::read::sources::TimeRange;
+use crate::read::{Querier, TenantScope};
+
+/// The status must respond while nodes are down.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
+const RECENT_MS: i64 = 3_600_000;
 
 pub(super) fn warnings(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
     let names_tenants = edge.enforced_header(request).is_none();
@@ -15,6 +28,41 @@ pub(super) fn warnings(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
         None => Vec::from_iter(edge.blocks.shortened_on_disk().map(|it| it.warning())),
     };
     [of_blocks, edge.blocks.cutoff_warnings(names_tenants)].concat()
+}
+
+/// With a typo in its selector, a rule that should keep series leaves them to a shorter one.
+pub(super) async fn idle_rules(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
+    let api = request.app_data::<web::Data<QueryApi>>();
+    let api = api.filter(|_| edge.enforced_header(request).is_none());
+    let Some(api) = api else { return Vec::new() };
+    let state = edge.cluster.state();
+    let mut lines = Vec::new();
+    let search = async {
+        for (tenant, pending) in state.shortening_cutoffs() {
+            for rule in pending.sparing_rules() {
+                if is_idle(&api.querier, tenant, rule).await == Some(true) {
+                    lines.push(format!(
+                        "the retention rule {:.200} of tenant {tenant} matches no series of the \
+                         last hour. If that is a typo, a later rule erases what it should keep",
+                        rule.selector()
+                    ));
+                }
+            }
+        }
+    };
+    timeout(SEARCH_TIME_MAX, search).await.ok();
+    lines
+}
+
+async fn is_idle(querier: &Querier, tenant: &str, rule: &RetentionRule) -> Option<bool> {
+    let mut options = querier.options(TenantScope::Only([TenantName::new(tenant).ok()?].into()));
+    options.partial_response = false;
+    options.reach = Reach::Nowhere;
+    let end_ms = querier.parts.clock.now_ms();
+    let times = TimeRange { start_ms: end_ms - RECENT_MS, end_ms };
+    let running = querier.admit(options).await.ok()?;
+    let selectors = vec![rule.compile()?];
+    Some(running.label_values(METRIC_NAME, &selectors, times).await.ok()?.items.is_empty())
 }
 
 /// Responds with what has expired. Without `dry_run` the nodes then delete it.

@@ -71,7 +71,7 @@ fn matches_all(matcher: &Matcher) -> bool {
 }
 
 /// `None` for no limit.
-pub(crate) fn days_of(period: &str) -> Result<Option<u32>, String> {
+fn days_of(period: &str) -> Result<Option<u32>, String> {
     let period_ms = duration(period)?.as_millis();
     if (1..u128::from(DAYS_MIN) * DAY_MS).contains(&period_ms) {
         return Err(format!("is less than {DAYS_MIN}d; m means minutes, and 0d for ever"));

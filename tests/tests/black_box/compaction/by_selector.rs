@@ -158,6 +158,7 @@ fn a_node_without_a_bucket_erases_only_one_tenants_series_and_not_while_its_file
     assert!(metrics.contains("\ngranary_retention_rules_pending 1\n"));
     set_rules(&file, "30d");
     wait_status(node, "after 30d");
+    wait_status(node, "matches no series of the last hour");
     wait_for("the rewrites", LIMIT, || history.is_erased_in(&node.data.join("blocks")));
     history.assert_kept(node);
     other.assert_raw_answer(node);

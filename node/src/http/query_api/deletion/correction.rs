@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use actix_web::HttpResponse;
 use cluster::ClusterState;
-use cluster::state::{DeletionChange, SERIES_DELETION_BYTES_MAX, SeriesDeletion};
-use proto::TenantName;
+use cluster::state::{DeletionChange, REVISION_LABEL, SERIES_DELETION_BYTES_MAX, SeriesDeletion};
+use proto::{Matcher, TenantName};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
@@ -22,10 +22,21 @@ use crate::read::{RunningQuery, Staged, TenantScope};
 
 const LIST_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Whether a correction may have to fill a gap of rules, or a deleted range.
+/// Whether a correction may have to fill a gap of rules, or a deleted or expired range.
 fn may_lack_samples(state: &ClusterState, tenant: &TenantName) -> bool {
     state.rules.tenants.contains_key(tenant.as_str())
+        || state.cutoffs(|name| name == tenant.as_str()).next().is_some()
         || state.series_deletions().any(|it| it.tenant == tenant.as_str() && !it.is_of_revision())
+}
+
+/// The time before which a retention rule may hide the new samples.
+fn cutoff_ms(state: &ClusterState, replacing: &SeriesDeletion) -> Option<i64> {
+    let revision = [Matcher::equal(REVISION_LABEL, &replacing.id)];
+    let selectors =
+        Vec::from_iter(replacing.tombstones().map(|it| [&revision[..], &it.matchers[..]].concat()));
+    let all = state.cutoffs(|name| name == replacing.tenant).flat_map(|(_, own)| own.all());
+    let near = all.filter(|cutoff| selectors.iter().any(|selector| cutoff.may_match(selector)));
+    near.map(|cutoff| cutoff.end_ms + 1).max().filter(|ms| replacing.start_ms < *ms)
 }
 
 impl Call<'_> {
@@ -124,7 +135,10 @@ impl Call<'_> {
                  without --replace"
             )));
         }
-        found(&json!({ "series_before": before, "series_after": after }), BTreeSet::new())
+        let cutoff_ms = cutoff_ms(&self.edge.cluster.state(), replacing);
+        let counts =
+            json!({ "series_before": before, "series_after": after, "cutoff_ms": cutoff_ms });
+        found(&counts, BTreeSet::new())
     }
 
     async fn count_series(

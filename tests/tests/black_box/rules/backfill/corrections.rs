@@ -130,6 +130,21 @@ fn a_backfill_replaces_wrong_results_and_those_that_were_computed_from_them() {
 }
 
 #[test]
+fn a_correction_warns_of_a_retention_rule_that_hides_it() {
+    let cluster = start("groups: [{name: g, rules: [{record: r, expr: 'sum(m)'}]}]");
+    let limits = "retention: {tenants: {a: {by_selector: [{selector: m, period: 2d}]}}}";
+    tests::tls::replace(&cluster.folder().join("limits.yml"), limits);
+    wait_for("the rule", LIMIT, || {
+        let status = cluster.nodes[0].status()?.to_string();
+        status.contains("after 2d").then_some(()).ok_or(status)
+    });
+    let printed = replace(&cluster, days_ago(5), &["m 2"], &["--yes"]).unwrap();
+    assert!(printed.contains("a retention rule may hide and erase new samples"), "{printed}");
+    let error = backfill(&cluster, [5, 4].map(days_ago), &[]).unwrap_err();
+    assert!(error.contains("a retention rule may hide what r reads"), "{error}");
+}
+
+#[test]
 fn a_series_that_has_ended_stays_ended() {
     let cluster = start("groups: [{name: g, rules: [{record: r, expr: 'vector(1)'}]}]");
     let node = &cluster.nodes[0];
