@@ -347,10 +347,10 @@ impl Shipping {
         uploaded.is_ok()
     }
 
-    async fn upload(&self, _: &Permit<Upload>, ulid: Ulid) -> Result<(), StorageError> {
+    async fn upload(&self, permit: &Permit<Upload>, ulid: Ulid) -> Result<(), StorageError> {
         let store = self.index.bucket().store();
         let bucket = self.destination();
-        let done = self.send_standard(ulid).await?;
+        let done = self.send_standard(permit, ulid).await?;
         if !is_shipped(store.as_ref(), ulid).await? {
             return Err(StorageError::corrupt(ulid.to_string(), "it is not whole in the bucket"));
         }
@@ -366,7 +366,11 @@ impl Shipping {
     }
 
     /// Sends a block, or its standard copy if it is packed.
-    async fn send_standard(&self, ulid: Ulid) -> Result<Uploaded, StorageError> {
+    async fn send_standard(
+        &self,
+        _: &Permit<Upload>,
+        ulid: Ulid,
+    ) -> Result<Uploaded, StorageError> {
         let store = self.index.bucket().store().as_ref();
         let dir = self.local.path(ulid);
         let Some(packed) = self.local.meta(ulid).filter(|meta| meta.is_packed()) else {

@@ -12,7 +12,7 @@ const NEED_A_PERMIT: [&str; 10] = [
     "local.remove_leftovers(",
     "run_erasing(",
     ".run(store",
-    "= upload(",
+    " upload(store",
     ".start_afresh(",
 ];
 
