@@ -1,14 +1,18 @@
 //! Takes deleted samples out of the series that a read has found.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::TenantName;
+use proto::labels::METRIC_NAME;
 use proto::tombstones::{DeletedTimes, Tombstone, Tombstones, label_texts};
 
 use super::{GroupBuilder, PackedChunk, PackedGroup, PackedPairs, PackedSeries};
 use crate::StorageError;
 use crate::erase::{touches, trim};
 use crate::series::{Chunk, Selection};
+
+/// Most kinds of series whose deleted times are remembered.
+const KINDS_MAX: usize = 1_024;
 
 /// New chunks for the series at a position, or `None` to drop it.
 type Edit = (usize, Option<Vec<Chunk>>);
@@ -30,7 +34,7 @@ impl PackedSeries {
         tombstones: &Tombstones,
         selection: &Selection,
     ) -> Result<BTreeSet<(i64, i64)>, StorageError> {
-        let keys = Keys::of(&self.pairs, tombstones);
+        let mut keys = Keys::of(&self.pairs, tombstones);
         let mut ranges = BTreeSet::new();
         for group in self.groups.iter_mut().filter(|group| group.tenant == *tenant) {
             let Selection { start_ms, end_ms, .. } = selection.at_resolution(group.resolution_ms);
@@ -83,32 +87,53 @@ impl PackedSeries {
 }
 
 /// The tombstones whose key matches each pair.
+#[derive(Default)]
 struct Keys<'t> {
     /// By number of the pair, where its tombstones end in `tombstones`.
     ends: Vec<u32>,
     tombstones: Vec<&'t Tombstone>,
+    /// Whether these tombstones look at each pair. Series with equal such pairs are of one kind.
+    is_read: Vec<bool>,
+    /// A retention rule may have to check every series, but most are of a few kinds.
+    by_kind: BTreeMap<Vec<u32>, DeletedTimes>,
+    kind: Vec<u32>,
 }
 
 impl<'t> Keys<'t> {
     fn of(pairs: &'t PackedPairs, tombstones: &'t Tombstones) -> Keys<'t> {
-        let mut keys = Keys { ends: vec![0], tombstones: Vec::new() };
+        let mut keys = Keys { ends: vec![0], ..Keys::default() };
         for [name, value] in pairs.raw_texts() {
             keys.tombstones.extend(tombstones.keyed_by(name, value));
             keys.ends.push(keys.tombstones.len() as u32);
         }
+        let mut names = BTreeSet::from([METRIC_NAME.as_bytes()]);
+        for tombstone in &keys.tombstones {
+            let matchers = tombstone.except.iter().flatten().chain(&tombstone.matchers);
+            names.extend(matchers.map(|matcher| matcher.name().as_bytes()));
+        }
+        keys.is_read = pairs.raw_texts().map(|[name, _]| names.contains(name)).collect();
         keys
     }
 
     #[inline]
-    fn times_of(&self, numbers: &[u32], pairs: &PackedPairs) -> DeletedTimes {
+    fn times_of(&mut self, numbers: &[u32], pairs: &PackedPairs) -> DeletedTimes {
         let range =
             |pair: &u32| self.ends[*pair as usize] as usize..self.ends[*pair as usize + 1] as usize;
         if numbers.iter().all(|pair| range(pair).is_empty()) {
             return DeletedTimes::default();
         }
-        let labels = numbers.iter().flat_map(|pair| label_texts(pairs.bytes_of(*pair)));
+        self.kind.clear();
+        self.kind.extend(numbers.iter().filter(|pair| self.is_read[**pair as usize]));
+        if let Some(known) = self.by_kind.get(&self.kind) {
+            return known.clone();
+        }
+        let labels = self.kind.iter().flat_map(|pair| label_texts(pairs.bytes_of(*pair)));
         let keyed = numbers.iter().flat_map(|pair| &self.tombstones[range(pair)]);
-        keyed.copied().filter(|tombstone| tombstone.matches(labels.clone())).collect()
+        let times: DeletedTimes = keyed.copied().filter(|it| it.matches(labels.clone())).collect();
+        if self.by_kind.len() < KINDS_MAX {
+            self.by_kind.insert(self.kind.clone(), times.clone());
+        }
+        times
     }
 }
 

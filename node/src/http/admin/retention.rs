@@ -12,10 +12,12 @@ use tokio::time::timeout;
 
 use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
+use crate::http::guard::caller_of;
 use crate::http::query_api::QueryApi;
 use crate::read::endpoints::Reach;
 use crate::read::sources::TimeRange;
 use crate::read::{Querier, TenantScope};
+use crate::tenants::users::Tenants;
 
 /// The status must respond while nodes are down.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
@@ -27,13 +29,18 @@ pub(super) fn warnings(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
         Some(compactor) => compactor.retention_warnings(names_tenants),
         None => Vec::from_iter(edge.blocks.shortened_on_disk().map(|it| it.warning())),
     };
-    [of_blocks, edge.blocks.cutoff_warnings(names_tenants)].concat()
+    [of_blocks, edge.blocks.cutoff_warnings(sees_rules(request, edge))].concat()
+}
+
+/// Selectors have the names of a tenant's metrics, which the administrator of another must not see.
+fn sees_rules(request: &HttpRequest, edge: &AdminEdge) -> bool {
+    edge.enforced_header(request).is_none() && caller_of(request).tenants == Tenants::All
 }
 
 /// With a typo in its selector, a rule that should keep series leaves them to a shorter one.
 pub(super) async fn idle_rules(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
     let api = request.app_data::<web::Data<QueryApi>>();
-    let api = api.filter(|_| edge.enforced_header(request).is_none());
+    let api = api.filter(|_| sees_rules(request, edge));
     let Some(api) = api else { return Vec::new() };
     let state = edge.cluster.state();
     let mut lines = Vec::new();
