@@ -14,6 +14,7 @@ use storage::{Chunk, ChunkView};
 
 use super::{Export, ExportedSeries};
 use crate::read::samples::{Replica, Wanted, read_copies};
+use crate::read::sources::TimeRange;
 use crate::read::{Notice, ReadError};
 
 /// The encodings that all readers know.
@@ -97,6 +98,9 @@ impl ExportedSeries<'_> {
             if run.len() == 1 && fits && PORTABLE.contains(&first.encoding) {
                 chunks.push(owned(first));
             } else {
+                // A packed chunk is sent whole, like the standard one that it stands for.
+                let whole = TimeRange { start_ms: first.min_ms, end_ms: first.max_ms };
+                let times = if run.len() == 1 && fits { whole } else { times };
                 let mut samples = Columns::default();
                 read_copies(run.iter().copied(), times, &self.export.slot, &mut samples)?;
                 chunks.append(&mut encode(&samples));
