@@ -90,6 +90,9 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     if report.rows.len() < report.rows_matched {
         eprintln!("note: {} of {} rows; see --limit", report.rows.len(), report.rows_matched);
     }
+    if arguments.contains_id("end") {
+        eprintln!("note: --end applies to blocks; active series and memory are those of today");
+    }
     response.warnings.iter().for_each(|text| eprintln!("warning: {}", printable(text)));
     Ok(())
 }
@@ -149,7 +152,9 @@ fn summary(report: &UsageReport) -> String {
     ] {
         text.extend((bytes > 0).then(|| format!("{} {what}.\n", size(bytes))));
     }
-    text.extend(report.reads_since_ms.map(|ms| format!("Reads are known since {}.\n", date(ms))));
+    text.extend(report.reads_since_ms.map(date).map(|since| {
+        format!("Reads are known since {since}. Only queries that name a metric count.\n")
+    }));
     text.extend(report.preview.as_ref().map(|preview| preview_text(preview, totals)));
     text
 }

@@ -140,6 +140,28 @@ fn indexes_alone_give_the_bytes_and_what_a_retention_saves() {
 }
 
 #[test]
+fn a_new_metric_counts_from_its_first_sample() {
+    let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
+    let start_s = (now_ms() / DAY_MS - 3) * 86_400;
+    let mut text = String::new();
+    for (metric, first) in [("old", 0), ("young", 90)] {
+        text.extend((first..120).map(|minute| format!("{metric} 1 {}\n", start_s + 60 * minute)));
+    }
+    let file = cluster.folder().join("history.om");
+    std::fs::write(&file, text + "# EOF\n").unwrap();
+    import(cluster.folder(), &file, &["--tenant=a"]).unwrap();
+    start(&mut cluster);
+    let node = &cluster.nodes[0];
+    let young = usage_once(node, &["--tenant=a", "--drop", "young"], |it| it["rows_matched"] == 1);
+    let half_an_hour = young["totals"]["bytes"].as_u64().unwrap();
+    assert!(is_near(&young["preview"]["saved_bytes_per_day"], 48 * half_an_hour, 10), "{young}");
+    let before = usage(node, &["--end", &(start_s + 3_600).to_string()]);
+    assert_eq!(column(&before, "value"), json!(["old"]));
+    let all = usage(node, &["--tenant=a", "--keep=2d", "{}"]);
+    assert_eq!(all["preview"]["saved_bytes"], all["totals"]["bytes"]);
+}
+
+#[test]
 fn selectors_marks_and_damage_apply_to_blocks() {
     let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
     import_history(cluster.folder(), &METRICS, now_ms());
@@ -234,6 +256,8 @@ fn reads_survive_a_restart_but_not_their_tenant_or_damage() {
     assert_eq!(column(&unused, "tenant"), json!(["a", "gone", "gone"]));
     assert_eq!(unused["reads_since_ms"], before["reads_since_ms"]);
     assert_eq!(usage(node, &["--unused=1ms"])["rows_matched"], 5);
+    let warnings = node.ask_json(&["usage", "--unused=30d"])["warnings"].to_string();
+    assert!(warnings.contains("may have been read before"), "{warnings}");
 
     let file = node.data.join("metric-reads");
     let deleted = http::post_form(node.at.http, "/api/v1/granary/tenants/gone/delete", "");

@@ -11,6 +11,7 @@ use super::answer::Answer;
 use super::params::{Params, invalid, parse_filters};
 use super::reply::{ApiError, respond, written};
 use super::rules::RulesApi;
+use crate::backfill::date;
 use crate::read::sources::TimeRange;
 use crate::read::usage::{Amount, BlockRange, Sums};
 use crate::tracking::Question;
@@ -222,8 +223,12 @@ impl QueryApi {
             report.source = if reporter.meter.bucket.is_some() { "bucket" } else { "disks" }.into();
             if let Some(reads) = reads {
                 let evidence = Evidence::new(&reporter, &scope, reads, lines.is_some());
-                report.reads_since_ms =
-                    Some(evidence.fill(&mut report.rows, asked.unused_since_ms));
+                let since_ms = evidence.fill(&mut report.rows, asked.unused_since_ms).min(now_ms);
+                report.reads_since_ms = Some(since_ms);
+                if (1..since_ms).contains(&asked.unused_since_ms) {
+                    let since = date(since_ms);
+                    warnings.insert(format!("these metrics may have been read before {since}"));
+                }
             }
             report.preview = asked.change.zip(lines).map(|(it, lines)| it.preview(&report, lines));
             // A young cluster has no blocks yet.

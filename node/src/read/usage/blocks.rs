@@ -20,6 +20,7 @@ use crate::read::{QuerySlot, ReadError};
 
 /// Blocks of the bucket that are read side by side.
 const READS_MAX: usize = 4;
+const RANGE_STEP_MS: i64 = 300_000;
 
 pub(crate) struct Meter {
     pub cluster: Cluster,
@@ -143,12 +144,15 @@ impl Pass {
         damaged.first().map(|(ulid, why)| format!("block {ulid} is damaged: {why}"))
     }
 
-    /// The part of the block's time that the report covers.
     fn share_of(&self, block: &BlockSummary) -> f64 {
-        let from_ms = block.span.from_ms.max(self.question.start_ms);
-        let to_ms = block.span.to_ms.min(self.question.end_ms);
-        let length_ms = block.span.to_ms.saturating_sub(block.span.from_ms).max(1);
-        to_ms.saturating_sub(from_ms) as f64 / length_ms as f64
+        self.share_between(block.span.from_ms, block.span.to_ms)
+    }
+
+    /// The part of this time that the report covers.
+    fn share_between(&self, from_ms: i64, to_ms: i64) -> f64 {
+        let UsageQuestion { start_ms, end_ms, .. } = self.question;
+        let covered_ms = to_ms.min(end_ms).saturating_sub(from_ms.max(start_ms));
+        covered_ms as f64 / to_ms.saturating_sub(from_ms).max(1) as f64
     }
 
     async fn read_on_pool(
@@ -167,10 +171,12 @@ impl Pass {
             Some(index) => meter.cache.in_bucket(index, ulid, &job.grouping, budget).await?,
             None => meter.cache.on_disk(&meter.local, ulid, &job.grouping, budget)?,
         };
-        let share = self.share_of(&job.block);
+        // New series fill only the end of a block. Rounding keeps the ranges of the others equal.
+        let first_ms = usage.groups.iter().map(|group| group.first_ms).min();
+        let late_ms = first_ms.map_or(0, |ms| ms.saturating_sub(span.from_ms).max(0));
         let mut range = BlockRange {
             resolution_ms: span.resolution_ms,
-            from_ms: span.from_ms.max(question.start_ms),
+            from_ms: (span.from_ms + late_ms - late_ms % RANGE_STEP_MS).max(question.start_ms),
             to_ms: span.to_ms.min(question.end_ms),
             uncompacted: self.bucket.as_ref().is_some_and(|index| index.is_upload(ulid)),
             bytes: 0,
@@ -178,6 +184,10 @@ impl Pass {
         let all_series = usage.groups.iter().map(|group| group.series).sum();
         let mut sums = self.sums.lock();
         for group in &usage.groups {
+            let share = self.share_between(group.first_ms.max(span.from_ms), span.to_ms);
+            if share <= 0.0 {
+                continue;
+            }
             let bytes = scaled(group.bytes, share);
             let amount = Amount {
                 active_series: 0,
@@ -190,7 +200,7 @@ impl Pass {
             sums.add_row(job.tenant.as_str(), value, amount, budget)?;
             range.bytes += bytes;
         }
-        sums.deleted_bytes += scaled(usage.deleted_bytes, share);
+        sums.deleted_bytes += scaled(usage.deleted_bytes, self.share_of(&job.block));
         sums.ranges.push(range);
         Ok(())
     }

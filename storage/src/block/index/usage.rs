@@ -27,6 +27,7 @@ const SHARED: u32 = u32::MAX - 1;
 struct Account {
     series: u64,
     bytes: u64,
+    first_ms: Option<i64>,
 }
 
 struct Tally {
@@ -102,6 +103,7 @@ impl Tally {
             value: String::from_utf8_lossy(&value).into_owned(),
             series: self.accounts[at].series,
             bytes: bytes[at],
+            first_ms: self.accounts[at].first_ms.unwrap_or(i64::MIN),
         });
         BlockUsage { groups: groups.collect(), deleted_bytes: bytes[DELETED] }
     }
@@ -152,6 +154,8 @@ impl Index {
                     tally.add_value(account, label.1 as usize, bytes as u32)?;
                 }
                 if let Some(chunk) = series.chunks.first() {
+                    let first_ms = tally.accounts[account].first_ms.get_or_insert(i64::MAX);
+                    *first_ms = chunk.min_ms.min(*first_ms);
                     let before = segments.iter().take((chunk.reference >> 32) as usize);
                     let position = before.sum::<u64>() + (chunk.reference & 0xffff_ffff);
                     tally.begin_chunks(account, position).ok_or_else(unordered)?;
@@ -185,7 +189,7 @@ mod tests {
     fn a_group_pays_for_its_chunks_and_its_own_values_and_shares_the_rest() {
         let mut tally = Tally::new(Budget::new(1 << 20));
         for (account, symbols, position) in [(2, [0, 1], 0), (3, [0, 900], 100)] {
-            tally.accounts.push(Account { series: 1, bytes: 0 });
+            tally.accounts.push(Account { series: 1, ..Account::default() });
             tally.by_value.insert(vec![account as u8], account);
             for symbol in symbols {
                 tally.add_value(account, symbol, 10 + symbol as u32).unwrap();

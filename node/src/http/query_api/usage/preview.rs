@@ -56,8 +56,11 @@ impl Change {
         if matchers.iter().any(|matcher| matcher.name() == tenant_label) {
             return Err(invalid("match[]", &format!("a rule must not name {tenant_label}")));
         }
-        if matchers.iter().all(Matcher::matches_empty) {
-            let why = "a preview needs a matcher that does not match the empty value";
+        if selector.is_empty() {
+            return Err(invalid("match[]", "a preview needs a selector"));
+        }
+        if matches!(self, Change::Drop) && matchers.iter().all(Matcher::matches_empty) {
+            let why = "a drop rule needs a matcher that does not match the empty value";
             return Err(invalid("match[]", why));
         }
         let (section, list, entries) = match self {
@@ -100,6 +103,7 @@ fn bytes_per_day(ranges: &[BlockRange]) -> u64 {
     // Copies vanish in compaction, so they only stand in for series that are too new.
     let is_compacted = ranges.iter().any(|range| !range.uncompacted && range.bytes > 0);
     let ranges = ranges.iter().filter(|range| range.uncompacted != is_compacted);
+    let ranges = ranges.skip_while(|range| range.bytes == 0);
     let newest_ms = ranges.clone().map(|range| range.to_ms).max().unwrap_or(0);
     let mut bytes = 0;
     let mut covered_ms = 0_i64;
@@ -183,6 +187,7 @@ mod tests {
             (&[][..], 0),
             (&[[0, 48, 0, 999], [48, 96, 0, 200], [96, 98, 1, 999]], 100),
             (&[[0, 48, 0, 999], [48, 96, 0, 0]], 0),
+            (&[[0, 8, 0, 0], [8, 16, 0, 0], [22, 24, 0, 10]], 120),
             (&[[0, 48, 0, 0], [48, 50, 1, 4], [49, 50, 1, 1]], 60),
         ] {
             assert_eq!(bytes_per_day(&report(ranges).ranges), saved, "{ranges:?}");

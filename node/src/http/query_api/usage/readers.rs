@@ -68,6 +68,8 @@ struct Group {
 pub(super) struct Evidence {
     /// Those of each node.
     reads: Vec<TenantReads>,
+    /// When the last node was removed, and its reads with it.
+    removed_ms: i64,
     groups: Vec<Group>,
 }
 
@@ -80,7 +82,8 @@ impl Evidence {
         is_preview: bool,
     ) -> Evidence {
         let mut groups = Vec::new();
-        for (key, stored) in reporter.cluster.state().rules.all() {
+        let state = reporter.cluster.state();
+        for (key, stored) in state.rules.all() {
             proto::throttle::point();
             let is_seen = TenantName::new(&key.tenant).is_ok_and(|owner| scope.has(&owner));
             if !is_seen && spec_of(&stored.packed).is_ok_and(|it| it.source_tenants().is_empty()) {
@@ -105,13 +108,15 @@ impl Evidence {
             let sources = SourceTenants::of(&group, &reporter.tenant_label).ok().flatten();
             groups.push(Group { owner: key.tenant, sources, selectors });
         }
-        Evidence { reads, groups }
+        let removals = state.hashrings.values().flat_map(|ring| ring.removed_ms.iter().copied());
+        Evidence { reads, removed_ms: removals.max().unwrap_or(0), groups }
     }
 
     /// Sets the readers of rows that are sorted by tenant and metric. Returns the time before which
     /// reads may be missing.
     pub(super) fn fill(&self, rows: &mut [Row], unused_since_ms: i64) -> i64 {
-        let mut since_ms = self.reads.iter().map(|node| node.since_ms).max().unwrap_or(0);
+        let mut since_ms =
+            self.reads.iter().map(|node| node.since_ms).fold(self.removed_ms, i64::max);
         for rows in rows.chunk_by_mut(|a, b| a.tenant == b.tenant) {
             let tenant = rows[0].tenant.clone();
             let mut all = ReadsReport::default();
