@@ -166,6 +166,11 @@ impl Pairs {
         all.map(|(key, pair)| (key.clone(), Pair { closing: None, ..pair.clone() })).collect()
     }
 
+    /// Forgets the pairs that a tenant had at a time.
+    pub(super) fn forget_tenant(&mut self, tenant: &str, time_ms: i64) {
+        self.all.retain(|key, pair| key.tenant() != tenant || pair.current.began_ms > time_ms);
+    }
+
     /// Of two states of a pair, the one with the later election counts.
     pub(super) fn restore(&mut self, key: &PairKey, saved: &Pair) {
         let is_later = match self.all.get(key) {

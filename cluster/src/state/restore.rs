@@ -405,6 +405,7 @@ impl ClusterState {
                 until_ms = 0;
             }
             self.series_deletions.forget_tenant(tenant, until_ms);
+            self.pairs.forget_tenant(tenant, ended_ms);
             // Old disks may have ended it once more, and much later.
             let same = self.deletions.of_tenant(tenant).filter(|it| it.began_ms == saved.began_ms);
             if let Some(same) = same {

@@ -4,8 +4,8 @@ use proto::{Incarnation, NodeId};
 
 use super::*;
 use crate::state::{
-    Change, Command, DeletionChange, ForeignTenant, Gap, HashringSpec, REPLICATION_FACTOR_MAX,
-    Registration, Role, VERSION,
+    Change, Command, DeletionChange, ForeignTenant, Gap, HashringSpec, PairChange, PairTerm,
+    REPLICATION_FACTOR_MAX, Registration, Role, VERSION,
 };
 
 const LOST: Times = Times { from_ms: 100, to_ms: 900 };
@@ -134,6 +134,22 @@ fn a_rollback_ends_a_deletion_that_has_ended_since_and_repeats_a_later_one() {
     assert_eq!(old.deletions()["reused"].ended_ms, Some(30));
     assert!(!old.must_clear(NODE, "reused"));
     assert!(old.is_deleting("twice") && old.must_clear(NODE, "twice"));
+}
+
+#[test]
+fn a_rollback_forgets_the_pairs_of_a_tenant_that_was_deleted_since() {
+    let mut old = cluster(&["default"]);
+    for tenant in ["gone", "kept"] {
+        let begin = PairChange::Begin { term: PairTerm::default(), pairs_max: 1 };
+        assert_eq!(old.change_pair(&PairKey::new(tenant, "eu"), &begin), Answer::Done);
+    }
+    let mut newer = old.clone();
+    let number = begin_deletion(&mut newer, "gone", 10);
+    newer.forget_pairs_of_deleted_tenants();
+    end_deletion(&mut newer, number, 30);
+
+    restore(&mut old, &Restore::Rollback(1), &newer.backup());
+    assert_eq!(Vec::from_iter(old.pairs().keys().map(PairKey::tenant)), ["kept"]);
 }
 
 #[test]
