@@ -137,7 +137,8 @@ impl Run {
             self.site.command(&format!("/api/v1/admin/tsdb/clean_tombstones?tenant={tenant}"))?;
         }
         self.own()?;
-        let until_ms = self.site.deadline_ms();
+        // After a restart the expiry clock may lag by the whole run, and goes at double speed.
+        let until_ms = self.site.deadline_ms() + (self.site.now_ms() - EPOCH_MS) / 2;
         loop {
             let state = self.site.state();
             let has_ended = |phase| matches!(phase, DeletionPhase::Done | DeletionPhase::Undone);

@@ -49,7 +49,8 @@ pub(crate) fn tagged_as_import(ulid: Ulid) -> Ulid {
     Ulid(ulid.0 & !TAG_MASK | IMPORT_TAG)
 }
 
-pub(crate) fn is_tagged_as_import(ulid: Ulid) -> bool {
+/// Whether an import has made the block with this ULID.
+pub fn is_tagged_as_import(ulid: Ulid) -> bool {
     ulid.0 & TAG_MASK == IMPORT_TAG
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::state::{DeletionPhase, Effect, Findings, SeriesDeletion};
 use storage::StorageError;
+use storage::block::is_tagged_as_import;
 use storage::bucket::compaction::mixed_blocks;
 use storage::bucket::remnants::Obstacle;
 use tokio::time::{Duration, Instant};
@@ -183,7 +184,11 @@ async fn search_unfinished(
         let mut tombstones = erasures.after(0, None);
         tombstones.retain(|tombstone| deletions.iter().any(|it| it.id == tombstone.deletion));
         let found = index.deletions_in_upload(ulid, &tombstones).await?;
-        let found = found.unwrap_or_else(|| erasures.are_open(&tombstones));
+        let mut found = found.unwrap_or_else(|| erasures.are_open(&tombstones));
+        if is_tagged_as_import(ulid) {
+            // Only its meta would say which revision it belongs to.
+            found.extend(deletions.iter().filter(|it| it.is_of_revision()).map(|it| it.id.clone()));
+        }
         remnants.add(found, ulid, words(Obstacle::Unfinished));
     }
     Ok(())
