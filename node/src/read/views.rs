@@ -107,14 +107,12 @@ impl Views for ClusterViews {
     }
 
     fn cutoffs(&self, selection: &Selection) -> TenantTombstones {
-        let Selection { tenants, matchers, start_ms, .. } = selection;
+        let Selection { tenants, start_ms, .. } = selection;
         // A read of downsampled data includes neighbouring windows.
         let start_ms = start_ms.saturating_sub(86_400_000);
         let state = self.0.state();
         let own = state.cutoffs(|name| tenants.iter().all(|it| it.matches(name)));
-        let near = own.filter(|(_, cutoffs)| {
-            cutoffs.all().iter().any(|it| it.end_ms >= start_ms && it.may_match(matchers))
-        });
+        let near = own.filter(|(_, cutoffs)| cutoffs.overlaps(start_ms, i64::MAX));
         near.filter_map(|(name, it)| Some((TenantName::new(name).ok()?, it.clone()))).collect()
     }
 

@@ -85,7 +85,8 @@ impl RetentionSection {
 impl TenantRetentions {
     /// A rule that should keep series by a label that only queries add would match none of them.
     pub(super) fn check_labels(&self, added: &[String]) -> Result<(), String> {
-        added.iter().find_map(|name| self.labels.get_key_value(name)).map_or(Ok(()), |(name, line)| {
+        let used = added.iter().find_map(|name| self.labels.get_key_value(name));
+        used.map_or(Ok(()), |(name, line)| {
             Err(format!(
                 "line {line}: a retention rule cannot match the label {name}, which queries add \
                  and series do not store"
