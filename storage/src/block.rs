@@ -46,10 +46,9 @@ use source::Source;
 pub(crate) use foreign::{COPY_LABEL, NoTenant, is_own_source};
 pub use foreign::{ForeignBlocks, ForeignTenant};
 pub use local::{DELETION_SUFFIX, LOCAL_TABLES_BYTES_MAX, LocalBlocks};
-pub use meta::is_tagged_as_import;
 pub use meta::{
     BlockFile, BlockMeta, BlockStats, Compaction, Downsample, EXTENSION, EXTENSION_CRC, IndexStats,
-    META_BYTES_MAX, META_FILE, SOURCE, ThanosMeta, tagged,
+    META_BYTES_MAX, META_FILE, SOURCE, ThanosMeta, is_tagged_as_import, tagged,
 };
 pub(crate) use meta::{
     is_tagged, is_tagged_as_backdated, tagged_as_backdated, tagged_as_import, ulid_text,

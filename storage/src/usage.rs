@@ -38,8 +38,8 @@ pub struct Group {
     pub series: u64,
     /// Their chunks, and their share of the index.
     pub bytes: u64,
-    /// The time of their first sample.
-    pub first_ms: i64,
+    /// The times of their first and last sample.
+    pub times_ms: (i64, i64),
 }
 
 /// What the selected series take in one block.

@@ -16,7 +16,7 @@ use crate::http::query_api::usage::{Row, Totals, UsageReport};
 
 /// The node's `--query.timeout` ends a report earlier.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3_600);
-const CSV_HEADINGS: &str = "tenant,series,active_series,memory_bytes,block_series,bytes,\
+const CSV_HEADINGS: &str = "tenant,value,active_series,memory_bytes,block_series,bytes,\
     uncompacted_bytes,downsampled_bytes,last_query,rules\n";
 
 pub(super) fn command() -> Command {
@@ -176,7 +176,10 @@ fn preview_text(preview: &Preview, totals: &Totals) -> String {
     let Preview { readers, lines, .. } = preview;
     let saved = size(preview.saved_bytes.or(preview.saved_bytes_per_day).unwrap_or(0));
     let mut text = match preview.cutoff_ms.map(date) {
-        Some(cutoff) => format!("\nThis retention frees {saved} in blocks that end by {cutoff}.\n"),
+        Some(cutoff) => format!(
+            "\nThis retention hides their samples before {cutoff}, and frees {saved} in blocks \
+             that end by then. Later blocks follow as they age.\n"
+        ),
         None => format!("\nA drop rule saves {saved} a day, judging by the newest blocks.\n"),
     };
     text.extend(preview.saved_bytes_per_day.map(|_| caveat(totals)));
@@ -190,17 +193,23 @@ fn preview_text(preview: &Preview, totals: &Totals) -> String {
         true => "No rule reads them.\n".to_owned(),
         false => format!("These rules may read them: {}.\n", rules.join(", ")),
     };
-    format!("{text}Nothing was changed. To apply it, add this to the limits file:\n\n{lines}")
+    format!("{text}Nothing was changed. To apply it, merge this into the limits file:\n\n{lines}")
 }
 
-/// Names are written as selectors or lists, so a spreadsheet takes none for a number or a formula.
+/// A label's value, or its selector if a spreadsheet could take it for a number or a formula.
+fn name_cell(label: &str, value: &str) -> String {
+    let is_plain = value.chars().next().is_none_or(|first| first.is_alphabetic() || first == '_');
+    let selector = || notation::series([(label, value)].into_iter());
+    printable(&if is_plain { value.to_owned() } else { selector() })
+}
+
 fn csv(report: &UsageReport) -> String {
     let mut text = CSV_HEADINGS.to_owned();
     for Row { tenant, value, amount, memory_bytes, readers } in &report.rows {
         let readers = readers.as_ref();
         let cells = [
-            notation::series([("tenant", tenant.as_str())].into_iter()),
-            notation::series(report.label.iter().map(|label| (label.as_str(), value.as_str()))),
+            name_cell("tenant", tenant),
+            name_cell(report.label.as_deref().unwrap_or_default(), value),
             amount.active_series.to_string(),
             memory_bytes.map(|bytes| bytes.to_string()).unwrap_or_default(),
             amount.block_series.to_string(),
@@ -225,6 +234,7 @@ mod tests {
         let report = UsageReport { label: Some("v".into()), rows: vec![row], ..Default::default() };
         let line = r#""{tenant=""007""}","{v=""=1,1""}",0,,0,0,0,0,,"#;
         assert_eq!(csv(&report), format!("{CSV_HEADINGS}{line}\n"));
+        assert_eq!(["team-a", ""].map(|value| name_cell("v", value)), ["team-a", ""]);
     }
 
     #[test]

@@ -115,6 +115,12 @@ impl Reporter {
         self.gathered(decoded.await.unwrap_or_default())
     }
 
+    /// Removed nodes may have served reads until this time, which can be a few minutes ahead.
+    pub(crate) fn reads_lost_until_ms(&self) -> i64 {
+        let state = self.cluster.state();
+        state.hashrings.values().flat_map(|ring| &ring.removed_ms).copied().max().unwrap_or(0)
+    }
+
     /// `None` if the node is stopping.
     pub(super) async fn inspect(
         &self,

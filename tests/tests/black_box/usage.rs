@@ -140,12 +140,12 @@ fn indexes_alone_give_the_bytes_and_what_a_retention_saves() {
 }
 
 #[test]
-fn a_new_metric_counts_from_its_first_sample() {
+fn a_metric_counts_from_its_first_sample_to_its_last() {
     let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
     let start_s = (now_ms() / DAY_MS - 3) * 86_400;
     let mut text = String::new();
-    for (metric, first) in [("old", 0), ("young", 90)] {
-        text.extend((first..120).map(|minute| format!("{metric} 1 {}\n", start_s + 60 * minute)));
+    for (metric, minutes) in [("old", 0..30), ("young", 90..120)] {
+        text.extend(minutes.map(|minute| format!("{metric} 1 {}\n", start_s + 60 * minute)));
     }
     let file = cluster.folder().join("history.om");
     std::fs::write(&file, text + "# EOF\n").unwrap();
@@ -155,8 +155,10 @@ fn a_new_metric_counts_from_its_first_sample() {
     let young = usage_once(node, &["--tenant=a", "--drop", "young"], |it| it["rows_matched"] == 1);
     let half_an_hour = young["totals"]["bytes"].as_u64().unwrap();
     assert!(is_near(&young["preview"]["saved_bytes_per_day"], 48 * half_an_hour, 10), "{young}");
-    let before = usage(node, &["--end", &(start_s + 3_600).to_string()]);
-    assert_eq!(column(&before, "value"), json!(["old"]));
+    for (flag, metric) in [("--end", "old"), ("--start", "young")] {
+        let half = usage(node, &[flag, &(start_s + 3_600).to_string()]);
+        assert_eq!(column(&half, "value"), json!([metric]));
+    }
     let all = usage(node, &["--tenant=a", "--keep=2d", "{}"]);
     assert_eq!(all["preview"]["saved_bytes"], all["totals"]["bytes"]);
 }

@@ -175,7 +175,7 @@ function Preview({ report: { preview, totals, time_ms: nowMs } }: { report: Repo
         Last query of these metrics: {lastQuery(readers, nowMs)}. Rules that may read them:{' '}
         {rulesOf(readers) || 'none'}. Only queries that name a metric count.
       </p>
-      <p>Nothing was changed. To apply it, add this to the limits file:</p>
+      <p>Nothing was changed. To apply it, merge this into the limits file:</p>
       <code class="message">{preview.lines}</code>
     </section>
   );

@@ -55,6 +55,7 @@ impl QueryApi {
             warnings
                 .insert(format!("the reads of {missing} nodes that did not respond are missing"));
         }
+        let lost_until_ms = rules.reporter.reads_lost_until_ms().min(now_ms);
         let response = running.compute(move || {
             let mut all = ReadsReport::default();
             gathered.reports.iter().for_each(|(_, report)| all.add(&report.reads));
@@ -65,7 +66,7 @@ impl QueryApi {
             records.sort_by_key(|(_, reads)| reads.count);
             let response = json!({
                 "status": "success",
-                "statsCollectedSince": all.since_ms / 1000,
+                "statsCollectedSince": all.since_ms.max(lost_until_ms) / 1000,
                 "statsCollectedRecordsTotal": records.len(),
                 "records": records.into_iter().take(limit).map(record_of).collect::<Value>(),
                 "warnings": warnings,

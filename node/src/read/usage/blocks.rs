@@ -172,7 +172,7 @@ impl Pass {
             None => meter.cache.on_disk(&meter.local, ulid, &job.grouping, budget)?,
         };
         // New series fill only the end of a block. Rounding keeps the ranges of the others equal.
-        let first_ms = usage.groups.iter().map(|group| group.first_ms).min();
+        let first_ms = usage.groups.iter().map(|group| group.times_ms.0).min();
         let late_ms = first_ms.map_or(0, |ms| ms.saturating_sub(span.from_ms).max(0));
         let mut range = BlockRange {
             resolution_ms: span.resolution_ms,
@@ -184,7 +184,7 @@ impl Pass {
         let all_series = usage.groups.iter().map(|group| group.series).sum();
         let mut sums = self.sums.lock();
         for group in &usage.groups {
-            let share = self.share_between(group.first_ms.max(span.from_ms), span.to_ms);
+            let share = self.share_between(group.times_ms.0, group.times_ms.1.saturating_add(1));
             if share <= 0.0 {
                 continue;
             }

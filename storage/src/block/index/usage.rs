@@ -27,7 +27,7 @@ const SHARED: u32 = u32::MAX - 1;
 struct Account {
     series: u64,
     bytes: u64,
-    first_ms: Option<i64>,
+    times_ms: Option<(i64, i64)>,
 }
 
 struct Tally {
@@ -103,7 +103,7 @@ impl Tally {
             value: String::from_utf8_lossy(&value).into_owned(),
             series: self.accounts[at].series,
             bytes: bytes[at],
-            first_ms: self.accounts[at].first_ms.unwrap_or(i64::MIN),
+            times_ms: self.accounts[at].times_ms.unwrap_or((i64::MIN, i64::MAX)),
         });
         BlockUsage { groups: groups.collect(), deleted_bytes: bytes[DELETED] }
     }
@@ -122,7 +122,6 @@ impl Index {
         let ids = self.all_series().await?;
         tally.budget.take(size_of_val(ids.as_slice()) as u64)?;
         let batch_bytes = BATCH_BYTES_MAX.min(budget.limit() / 256);
-        let needs_all_chunks = !grouping.tombstones.all().is_empty();
         let mut rest = ids.as_slice();
         while !rest.is_empty() {
             let start = self.start_of(rest);
@@ -132,7 +131,7 @@ impl Index {
             // A canceled query fails here too.
             let memory = budget.part();
             memory.take(8 * self.start_of(later).saturating_sub(start))?;
-            let entries = self.series(batch, |_| !needs_all_chunks).await?;
+            let entries = self.series(batch, |_| false).await?;
             let texts = self.texts(&entries).await?;
             let mut labels = Vec::new();
             for series in &entries {
@@ -153,9 +152,10 @@ impl Index {
                     let bytes = VALUE_BYTES + name.len() + 2 * value.len();
                     tally.add_value(account, label.1 as usize, bytes as u32)?;
                 }
-                if let Some(chunk) = series.chunks.first() {
-                    let first_ms = tally.accounts[account].first_ms.get_or_insert(i64::MAX);
-                    *first_ms = chunk.min_ms.min(*first_ms);
+                if let Some((chunk, last)) = series.chunks.first().zip(series.chunks.last()) {
+                    let known = &mut tally.accounts[account].times_ms;
+                    let (first_ms, last_ms) = known.unwrap_or((i64::MAX, i64::MIN));
+                    *known = Some((first_ms.min(chunk.min_ms), last_ms.max(last.max_ms)));
                     let before = segments.iter().take((chunk.reference >> 32) as usize);
                     let position = before.sum::<u64>() + (chunk.reference & 0xffff_ffff);
                     tally.begin_chunks(account, position).ok_or_else(unordered)?;

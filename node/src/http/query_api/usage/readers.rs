@@ -68,8 +68,7 @@ struct Group {
 pub(super) struct Evidence {
     /// Those of each node.
     reads: Vec<TenantReads>,
-    /// When the last node was removed, and its reads with it.
-    removed_ms: i64,
+    lost_until_ms: i64,
     groups: Vec<Group>,
 }
 
@@ -82,8 +81,7 @@ impl Evidence {
         is_preview: bool,
     ) -> Evidence {
         let mut groups = Vec::new();
-        let state = reporter.cluster.state();
-        for (key, stored) in state.rules.all() {
+        for (key, stored) in reporter.cluster.state().rules.all() {
             proto::throttle::point();
             let is_seen = TenantName::new(&key.tenant).is_ok_and(|owner| scope.has(&owner));
             if !is_seen && spec_of(&stored.packed).is_ok_and(|it| it.source_tenants().is_empty()) {
@@ -108,15 +106,14 @@ impl Evidence {
             let sources = SourceTenants::of(&group, &reporter.tenant_label).ok().flatten();
             groups.push(Group { owner: key.tenant, sources, selectors });
         }
-        let removals = state.hashrings.values().flat_map(|ring| ring.removed_ms.iter().copied());
-        Evidence { reads, removed_ms: removals.max().unwrap_or(0), groups }
+        Evidence { reads, lost_until_ms: reporter.reads_lost_until_ms(), groups }
     }
 
     /// Sets the readers of rows that are sorted by tenant and metric. Returns the time before which
     /// reads may be missing.
     pub(super) fn fill(&self, rows: &mut [Row], unused_since_ms: i64) -> i64 {
         let mut since_ms =
-            self.reads.iter().map(|node| node.since_ms).fold(self.removed_ms, i64::max);
+            self.reads.iter().map(|node| node.since_ms).fold(self.lost_until_ms, i64::max);
         for rows in rows.chunk_by_mut(|a, b| a.tenant == b.tenant) {
             let tenant = rows[0].tenant.clone();
             let mut all = ReadsReport::default();
