@@ -200,7 +200,8 @@ fn preview_text(preview: &Preview, totals: &Totals) -> String {
 fn name_cell(label: &str, value: &str) -> String {
     let is_plain = value.chars().next().is_none_or(|first| first.is_alphabetic() || first == '_');
     let selector = || notation::series([(label, value)].into_iter());
-    printable(&if is_plain { value.to_owned() } else { selector() })
+    let text = if is_plain { value.to_owned() } else { selector() };
+    text.replace(char::is_control, "?")
 }
 
 fn csv(report: &UsageReport) -> String {
