@@ -120,9 +120,13 @@ impl OfTenant {
     }
 
     /// A rule that was removed must not erase history that is imported or adopted later.
-    fn erasing(&self) -> &[Tombstone] {
-        let current = self.finals.last().filter(|_| self.changed_ms().is_none());
-        self.erasing.get_or_init(|| current.into_iter().flat_map(Cutoffs::tombstones).collect())
+    fn erasing(&self, rules: &[RetentionRule], is_agreed: bool) -> &[Tombstone] {
+        match self.finals.last() {
+            Some(last) if is_agreed && last.rules == rules && self.changed_ms().is_none() => {
+                self.erasing.get_or_init(|| last.tombstones().collect())
+            }
+            _ => &[],
+        }
     }
 
     fn hiding(&self) -> &Arc<Tombstones> {
@@ -154,6 +158,16 @@ impl OfTenant {
             return is_due.then_some(CutoffChange::Finalize { final_ms, checksum });
         }
         let last = self.finals.last();
+        if let Some(changed_ms) = last.and(self.changed_ms()).filter(|_| !is_agreed) {
+            // A withdrawal would revive the last final rules, which no node may have any more.
+            let has_rules = self.pending.iter().any(|it| !it.cutoffs.rules.is_empty());
+            return has_rules.then_some(CutoffChange::Propose(PendingCutoffs {
+                cutoffs: Cutoffs::at(&[], guarded_ms),
+                changed_ms: Some(changed_ms),
+                final_ms: now_ms,
+                shorter: Vec::new(),
+            }));
+        }
         let is_current = last.map_or(rules.is_empty(), |last| {
             last.rules == rules && (rules.is_empty() || guarded_ms < (last.day + 1) * DAY_MS)
         });
@@ -250,13 +264,18 @@ impl ClusterState {
     }
 
     /// What may be erased from a tenant's block that ends before `max_time`. A block that reaches
-    /// beyond a cutoff waits, or it would be rewritten every day.
+    /// beyond a cutoff waits, or it would be rewritten every day. `rules` and `checksum` are those
+    /// of this node, and nothing is erased unless all members have them.
     pub fn final_cutoffs(
         &self,
         tenant: &str,
         max_time: i64,
+        rules: &BTreeMap<String, Vec<RetentionRule>>,
+        checksum: u64,
     ) -> impl Iterator<Item = &Tombstone> + use<'_> {
-        let all = self.cutoffs.0.get(tenant).into_iter().flat_map(|it| it.erasing());
+        let own = self.cutoffs.0.get(tenant).zip(rules.get(tenant));
+        let all = own.map(|(own, rules)| own.erasing(rules, self.agrees_on_retention(checksum)));
+        let all = all.into_iter().flatten();
         all.filter(move |tombstone| max_time <= tombstone.end_ms + 1)
     }
 

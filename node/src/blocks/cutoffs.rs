@@ -108,7 +108,10 @@ impl Blocks {
     pub(super) fn cutoffs_after(&self, meta: &BlockMeta) -> Vec<Tombstone> {
         let Ok(tenant) = meta.tenant(&self.tenant_label, None) else { return Vec::new() };
         let Ok(_) = self.custody().permit::<EraseExpired>() else { return Vec::new() };
-        self.cluster.state().final_cutoffs(tenant.as_str(), meta.max_time).cloned().collect()
+        let (rules, _) = self.limits.retention_rules();
+        let state = self.cluster.state();
+        let checksum = self.retention_checksum();
+        state.final_cutoffs(tenant.as_str(), meta.max_time, &rules, checksum).cloned().collect()
     }
 
     /// Rewrites the local blocks that have expired series. A failure pauses for `retry` or longer.

@@ -66,12 +66,19 @@ fn only_rules_that_all_nodes_have_had_for_the_delay_erase_samples() {
         // Final cutoffs never move back, and a rule that returns waits again.
         ("100: a7, 102: a7, 103: a70", [95, 0], [33, 0]),
         ("100: a7, 102: a7, 103:, 104: a7", [97, 0], [0, 0]),
+        // Some nodes have changed a final rule.
+        ("100: a7, 102: a7, 103:?", [95, 0], [0, 0]),
+        ("100: a7, 102: a7, 103: a7?", [95, 0], [0, 0]),
+        ("100: a7, 102: a7, 103: b7, 104: b6?", [95, 0], [0, 0]),
+        ("100: a70, 102: a70, 103: a7, 103: a70?, 104: a70", [34, 0], [34, 0]),
         // A clock jumps.
         ("100: a7, 102: a7, 400: a7", [393, 0], [95, 0]),
         ("100: a7, 102: a7, 400: a7, 103: a7", [96, 0], [96, 0]),
     ] {
         let own = play(script);
-        let erasing = Tombstones::new(own.erasing().to_vec());
+        let last = script.rsplit(':').next().unwrap();
+        let erasing = own.erasing(&rules(last.trim_end_matches('?')), !last.ends_with('?'));
+        let erasing = Tombstones::new(erasing.to_vec());
         assert_eq!([&**own.hiding(), &erasing].map(first_days), [shown, kept], "{script}");
     }
 }
@@ -85,6 +92,8 @@ fn a_correction_refills_the_times_of_a_rule_as_soon_as_that_is_removed() {
         ("", false),
         ("b7", false),
         ("b7, 104: b6, 106: b6", false),
+        ("b7, 104: b6?", false),
+        ("b7, 104: b6?, 105: b6", false),
         ("b7, 104: a7", true),
     ] {
         let own = play(&format!("100: a7, 102: a7, 103: {rest}"));

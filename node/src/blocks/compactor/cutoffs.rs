@@ -38,11 +38,18 @@ impl Compactor {
         let options = index.options();
         searched.keep(&listing.ulids().collect());
         let began = Instant::now();
+        let (rules, _) = self.limits.retention_rules();
+        let checksum = self.retention_checksum();
         let mut found = BTreeMap::new();
         for (block, tenant) in Vec::from_iter(listing.blocks_with_tenants(&options)) {
             let Some(tenant) = tenant.filter(|_| began.elapsed() < ROUND_MAX) else { continue };
             let times_ms = block.times_ms();
-            let cutoffs = Vec::from_iter(state.final_cutoffs(tenant.as_str(), times_ms.end));
+            let cutoffs = Vec::from_iter(state.final_cutoffs(
+                tenant.as_str(),
+                times_ms.end,
+                &rules,
+                checksum,
+            ));
             if cutoffs.is_empty()
                 || block.obstacle(state.settings.owns_foreign, false) != Obstacle::NotRewritten
                 || !self.is_own(tenant.as_str(), times_ms.start)
@@ -67,9 +74,14 @@ impl Compactor {
     /// Only a rewrite erases expired series, because only that compares what it keeps.
     pub(super) fn cutoffs_of(&self, job: &Job) -> Vec<Tombstone> {
         let max_time = self.last_round.lock().with_expired.get(&job.blocks[0]).copied();
-        match max_time.filter(|_| job.kind() == "erase" && self.may_erase_expired()) {
-            Some(ms) => self.cluster.state().final_cutoffs(&job.tenant, ms).cloned().collect(),
-            None => Vec::new(),
-        }
+        let max_time = max_time.filter(|_| job.kind() == "erase" && self.may_erase_expired());
+        let Some(max_time) = max_time else { return Vec::new() };
+        let (rules, _) = self.limits.retention_rules();
+        let checksum = self.retention_checksum();
+        self.cluster
+            .state()
+            .final_cutoffs(&job.tenant, max_time, &rules, checksum)
+            .cloned()
+            .collect()
     }
 }
