@@ -222,7 +222,10 @@ impl Scope<'_> {
         let Review { markers, holes } = self.review(begun, listed_ms).map_err(unchanged)?;
         eprintln!("This replaces {series_before} series {} with {series_after}.", self.heading());
         if let Some(time) = cutoff_ms.map(date) {
-            eprintln!("warning: a retention rule may hide and erase new samples before {time}");
+            eprintln!(
+                "warning: a retention rule may hide and erase new samples before {time}. To keep \
+                 them, run this again once all nodes are up without that rule"
+            );
         }
         if !holes.is_empty() {
             eprintln!("{} series lose samples without a replacement, such as:", holes.len());
