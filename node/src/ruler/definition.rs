@@ -73,12 +73,14 @@ impl Ruler {
     }
 
     pub(super) fn timing(&self, definition: &Definition) -> Timing {
-        let Definition { ref key, interval_ms, is_urgent, .. } = *definition;
+        let Definition { ref key, ref group, interval_ms, is_urgent, .. } = *definition;
+        let records = group.rules.iter().any(|rule| rule.alerting.is_none());
         Timing {
             interval_ms,
             offset_ms: (key.hash() % (interval_ms / 1000) as u128) as i64 * 1000,
             is_urgent,
             wait_ms: self.wait_ms(definition),
+            data_age_ms: records.then_some(group.query_offset_ms),
             alert_wait_ms: millis(self.config.alert_wait),
             record_wait_ms: millis(self.config.record_wait),
             backlog_wait_ms: millis(self.config.backlog_wait),

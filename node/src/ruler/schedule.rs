@@ -15,6 +15,8 @@ const AGE_MARGIN_MS: i64 = 60_000;
 const HANDOVER_MS: i64 = 20_000;
 /// A group that is still behind so long after its wait for the senders sends its alerts late.
 const CATCH_UP_MS: i64 = 60_000;
+/// Prometheus holds a sample for up to five seconds before it sends it.
+const DELIVERY_MS: i64 = 7_000;
 
 /// The evaluation times of a group, and how long it waits.
 #[derive(Clone, Copy, Debug)]
@@ -26,6 +28,8 @@ pub(super) struct Timing {
     pub is_urgent: bool,
     /// How long it waits for a sample that is due.
     pub wait_ms: i64,
+    /// How old the data of its recording rules is at their evaluation time; `None` without any.
+    pub data_age_ms: Option<i64>,
     pub alert_wait_ms: i64,
     pub record_wait_ms: i64,
     pub backlog_wait_ms: i64,
@@ -41,6 +45,13 @@ impl Timing {
     /// The last evaluation time up to `time_ms`.
     pub(super) fn time_until(&self, time_ms: i64) -> i64 {
         time_ms - (time_ms - self.offset_ms).rem_euclid(self.interval_ms)
+    }
+
+    /// Nothing shows that the first samples of a new series are due, so results that are stored
+    /// for good leave them the time to arrive.
+    fn delay_ms_min(&self) -> i64 {
+        let lacking_ms = self.data_age_ms.map_or(0, |age_ms| (DELIVERY_MS - age_ms).max(0));
+        lacking_ms.min(self.wait_ms).min(self.interval_ms / 2)
     }
 
     /// The first time whose results can still be stored. The newest time needs no margin.
@@ -165,10 +176,11 @@ impl Schedule {
     pub(super) fn step(&mut self, now_ms: i64) -> Step {
         let timing = self.timing;
         let Some(next_ms) = self.next_ms() else { return Step::TakeOver };
-        if now_ms < next_ms + self.delay_ms {
+        let begins_ms = next_ms + self.delay_ms.max(timing.delay_ms_min());
+        if now_ms < begins_ms {
             let has_caught_up = self.recovering_ms().is_some();
             self.phase = Phase::OnTime { next_ms };
-            let length_ms = (next_ms + self.delay_ms - now_ms).min(SLEEP_MS_MAX);
+            let length_ms = (begins_ms - now_ms).min(SLEEP_MS_MAX);
             return Step::Sleep { length_ms, has_caught_up };
         }
         let newest_ms = timing.time_until(now_ms);

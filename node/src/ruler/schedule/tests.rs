@@ -7,6 +7,7 @@ const ALERTS: Timing = Timing {
     offset_ms: 0,
     is_urgent: true,
     wait_ms: 10_000,
+    data_age_ms: None,
     alert_wait_ms: 10_000,
     record_wait_ms: 60_000,
     backlog_wait_ms: 60_000,
@@ -129,6 +130,27 @@ fn an_evaluation_begins_shortly_before_its_data_is_expected() {
         "1000 1000 => take over; 1000 => show, sleep 10; 1010 1030 => send 1010;
          1030 => sleep 8; 1038 => send 1020; 1038 => sleep 8",
     );
+}
+
+#[test]
+fn recording_rules_leave_new_series_the_time_to_arrive() {
+    for (interval_s, age_s, wait_s, begins_s) in [
+        (100, 0, 60, 1007),
+        (100, 4, 60, 1003),
+        (100, 30, 60, 1000),
+        (100, 0, 2, 1002),
+        (10, 0, 60, 1005),
+    ] {
+        let timing = Timing {
+            interval_ms: interval_s * 1000,
+            data_age_ms: Some(age_s * 1000),
+            wait_ms: wait_s * 1000,
+            ..RECORDS
+        };
+        let [last_s, before_s] = [1000 - interval_s, begins_s - 1];
+        let start = format!("{before_s} {last_s} => take over; {before_s} => show, sleep 1");
+        play(timing, &format!("{start}; {begins_s} => send 1000"));
+    }
 }
 
 #[test]
