@@ -19,6 +19,7 @@ use storage::{ChunkView, PackedSeries};
 
 use self::placing::{ITEM_SERIES, Placed, Placing, export, hash_of};
 use super::downsampled::{Downsampled, Reading};
+use super::ha_pairs::ends::UNLABELED;
 use super::ha_pairs::ranges::read_by_range;
 use super::samples::{Replica, Wanted, read_replicas, read_wanted};
 pub use super::shown::LabelRules;
@@ -376,7 +377,10 @@ fn ranks(dropped: &BTreeMap<Vec<PairId>, u32>, names: &Interner) -> (Vec<u32>, V
         .map(|(set, number)| (set.iter().map(|pair| names.pair(*pair)).collect(), *number))
         .collect();
     order.sort_unstable();
-    let hashes = order.iter().map(|(set, _)| FixedHasher::default().hash_one(set)).collect();
+    let hashes = Vec::from_iter(order.iter().map(|(set, _)| match set.is_empty() {
+        true => UNLABELED,
+        false => FixedHasher::default().hash_one(set),
+    }));
     let mut ranks = vec![0; order.len()];
     for (rank, (_, number)) in order.into_iter().enumerate() {
         ranks[number as usize] = rank as u32;

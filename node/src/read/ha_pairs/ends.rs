@@ -15,6 +15,9 @@ use crate::read::shortcuts::regular_length;
 
 /// Most servers that are compared at once. The work grows with the square of their number.
 pub const SERVERS_MAX: usize = 8;
+/// The server of samples without a replica label, as from an import or a correction. They need not
+/// be whole scrapes, so they are no successors, and no successor ends them.
+pub const UNLABELED: u64 = u64::MAX;
 /// A sample may arrive one interval late, or this late, before its server counts as stopped.
 const DELAY_MS: i64 = 15_000;
 /// The same when the only sign of an end is a scrape that is known to have failed.
@@ -138,7 +141,8 @@ pub struct Copies<'c> {
 impl Copies<'_> {
     /// What the series shows about its family. Reports each time at which its end is in doubt.
     pub fn survey(self, mut report: impl FnMut(Dispute)) -> Family {
-        let mut family = Family { servers: self.samples.len(), ..Family::default() };
+        let servers = (0..self.samples.len()).filter(|copy| self.is_labeled(*copy)).count();
+        let mut family = Family { servers, ..Family::default() };
         for own in self.servers {
             family.partners.extend(self.servers.iter().map(|other| [*own, *other]));
         }
@@ -146,9 +150,11 @@ impl Copies<'_> {
         while walk.advance() {
             let is_disputed = walk.is_new() || walk.latest().any(|(_, it)| walk.is_denial(it));
             if is_disputed {
-                let showing = walk.latest().filter(|(_, it)| walk.is_showing(*it)).count();
-                let newest = walk.latest().filter(|(_, it)| it.value_ms() == Some(walk.time_ms));
-                let scrapes = newest.map(|(copy, _)| self.scrape(copy, walk.time_ms));
+                let showing = walk
+                    .latest()
+                    .filter(|(copy, it)| self.is_labeled(*copy) && walk.is_showing(*it));
+                let showing = showing.count();
+                let scrapes = walk.scrapes().filter(|scrape| scrape.server != UNLABELED);
                 family.successors.extend(scrapes.map(|scrape| (scrape, showing)));
             }
             let first_ms = walk.markers().map(|marker| marker.time_ms).min();
@@ -175,15 +181,14 @@ impl Copies<'_> {
         let mut walk = Walk::new(self);
         let mut ends = Vec::from_iter(walk.markers().map(|marker| marker.time_ms).min());
         while walk.advance() {
-            let newest = walk.latest().filter(|(_, it)| it.value_ms() == Some(walk.time_ms));
-            let mut scrapes = newest.map(|(copy, _)| self.scrape(copy, walk.time_ms));
-            if walk.begins() && scrapes.all(|scrape| family.is_after_restart(scrape)) {
+            if walk.begins() && walk.scrapes().all(|scrape| family.is_after_restart(scrape)) {
                 ends.push(walk.time_ms);
                 continue;
             }
             let mut changes = family.changes(walk.time_ms, walk.until_ms);
             let mut replaced = changes.find(|scrape| {
                 self.servers.iter().any(|own| family.partners.contains(&[*own, scrape.server]))
+                    && walk.scrapes().any(|own| own.server != UNLABELED)
                     && walk.is_missing_in(*scrape)
             });
             if planted!("successor-ends-nothing") {
@@ -194,6 +199,10 @@ impl Copies<'_> {
             ends.extend(end_ms.filter(|end_ms| *end_ms < walk.until_ms));
         }
         ends
+    }
+
+    fn is_labeled(self, copy: usize) -> bool {
+        self.servers.get(copy) != Some(&UNLABELED)
     }
 
     fn scrape(self, copy: usize, time_ms: i64) -> Scrape {
@@ -281,6 +290,12 @@ impl<'c> Walk<'c> {
     /// The latest sample of each copy that has one so far.
     fn latest(&self) -> impl Iterator<Item = (usize, Cursor<'c>)> {
         self.next.iter().enumerate().filter_map(|(copy, next)| Some((copy, next.previous()?)))
+    }
+
+    /// The scrapes that have found the current value.
+    fn scrapes(&self) -> impl Iterator<Item = Scrape> {
+        let newest = self.latest().filter(|(_, it)| it.value_ms() == Some(self.time_ms));
+        newest.map(|(copy, _)| self.copies.scrape(copy, self.time_ms))
     }
 
     /// The first stale marker of each server from the current value until before the next.

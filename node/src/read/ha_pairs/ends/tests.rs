@@ -213,3 +213,27 @@ fn a_new_series_of_another_pair_is_no_successor() {
         assert_eq!(shown(&graph, time_s), [1, 3], "at {time_s}");
     }
 }
+
+#[test]
+fn a_correction_without_a_replica_label_hides_nothing_and_is_not_hidden() {
+    let copy = |times_s: Range<i64>, interval_s: usize| {
+        let mut samples = Columns::default();
+        times_s.step_by(interval_s).for_each(|time_s| samples.push(time_s * 1000, 1.0));
+        samples
+    };
+    let up = [copy(25..END_S, 60), copy(55..END_S, 60)];
+    for (first_s, interval_s) in [(445, 60), (420, 60), (430, 120), (400, 240), (120, 300)] {
+        // The pair has always had one corrected series. Another one begins, as does a kept one.
+        let old =
+            [copy(25..100, 60), copy(55..100, 60), copy(first_s % 60 + 120..END_S, interval_s)];
+        let new = [copy(first_s..END_S, interval_s)];
+        let kept = [copy(445..END_S, 60), copy(415..END_S, 60)];
+        let all = [(&old[..], &[0, 1, UNLABELED][..]), (&new, &[UNLABELED]), (&kept, &[0, 1])];
+        let all = all.map(|(samples, servers)| Copies { samples, servers, start_ms: 0 });
+        let mut family = Family::default();
+        all.iter().for_each(|copies| family.add(copies.survey(|_| {})));
+        (0..).zip(&up).for_each(|(server, up)| family.add_up(server, up));
+        let ends = all.map(|copies| copies.ends(&family, END_S * 1000));
+        assert!(ends.iter().all(Vec::is_empty), "{first_s} {interval_s}: {ends:?}");
+    }
+}
