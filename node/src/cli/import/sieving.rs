@@ -45,7 +45,9 @@ impl Recorded {
             }
             false => vec![vec![of_metric(&self.name)]],
         };
-        let times = self.earlier_ms.iter().copied().chain([(self.from_ms, i64::MAX)]);
+        // Another ruler's alerts have other labels or states, and last for the lookback.
+        let from_ms = self.from_ms - if self.is_alert { PAUSE_MS_MAX } else { 0 };
+        let times = self.earlier_ms.iter().copied().chain([(from_ms, i64::MAX)]);
         let each = times.flat_map(|times| all.iter().map(move |matchers| (matchers, times)));
         each.map(|(it, times)| Tombstone::new(&self.name, it.clone(), times.0, times.1)).collect()
     }
