@@ -4,8 +4,10 @@
 //! let samples be erased, and they never move back.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::BuildHasher;
 use std::sync::{Arc, OnceLock};
 
+use proto::maps::FixedHasher;
 use proto::tombstones::{Tombstone, Tombstones};
 use serde::{Deserialize, Serialize};
 
@@ -129,11 +131,17 @@ impl OfTenant {
         }
     }
 
+    /// The final cutoffs and the pending ones.
+    fn all(&self) -> Vec<Cutoffs> {
+        let mut all = self.finals.clone();
+        all.last_mut().into_iter().for_each(|last| last.ended_ms = self.changed_ms());
+        all.extend(self.pending.iter().map(|pending| pending.cutoffs.clone()));
+        all
+    }
+
     fn hiding(&self) -> &Arc<Tombstones> {
         self.hiding.get_or_init(|| {
-            let mut all = self.finals.clone();
-            all.last_mut().into_iter().for_each(|last| last.ended_ms = self.changed_ms());
-            all.extend(self.pending.iter().map(|pending| pending.cutoffs.clone()));
+            let all = self.all();
             let each = all.iter().enumerate().flat_map(|(number, own)| {
                 own.beyond(&all[number + 1..]).filter_map(|at| own.tombstone(at))
             });
@@ -261,6 +269,19 @@ impl ClusterState {
     ) -> impl Iterator<Item = (&str, &Arc<Tombstones>)> {
         let own = self.cutoffs.0.iter().filter(move |(tenant, _)| wanted(tenant));
         own.map(|(tenant, own)| (tenant.as_str(), own.hiding()))
+    }
+
+    /// Equal for two states that have the same cutoffs for the `wanted` tenants.
+    pub fn cutoffs_hash(&self, wanted: impl Fn(&str) -> bool) -> u64 {
+        let own = self.cutoffs.0.iter().filter(|(tenant, _)| wanted(tenant));
+        FixedHasher::default().hash_one(Vec::from_iter(own.map(|(name, it)| (name, it.all()))))
+    }
+
+    /// Whether a tenant's samples may be erased that an `earlier` state still shows.
+    pub fn erases_more_than(&self, earlier: &ClusterState, tenant: &str) -> bool {
+        let hidden = earlier.cutoffs.0.get(tenant).map(|own| own.all()).unwrap_or_default();
+        let mut finals = self.cutoffs.0.get(tenant).into_iter().flat_map(|own| &own.finals);
+        finals.any(|cutoffs| cutoffs.beyond(&hidden).next().is_some())
     }
 
     /// What may be erased from a tenant's block that ends before `max_time`. A block that reaches

@@ -20,6 +20,7 @@ use super::queryable::is_small;
 use super::sources::TimeRange;
 use super::{Notice, ReadError};
 
+mod cutoffs;
 mod dividing;
 
 use dividing::divide;
@@ -117,10 +118,11 @@ impl Fanout {
         let Answer { parts, mut warnings } = self.stored_series(selection).await?;
         warnings.extend(unlisted);
         let mut tombstones = Vec::from_iter(tombstones);
-        // After the read, since a source may have erased more meanwhile. Label calls ignore cutoffs
-        // to stay fast.
+        // Label calls ignore cutoffs to stay fast.
         if effect == Effect::Hidden {
-            tombstones.extend(self.sources.views.cutoffs(selection));
+            let (cutoffs, overtaken) = self.cutoffs(selection)?;
+            tombstones.extend(cutoffs);
+            warnings.extend(overtaken);
         }
         tombstones
             .retain(|(tenant, own)| parts.iter().flatten().any(|part| part.may_match(tenant, own)));

@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+use cluster::ClusterState;
 use futures::future::BoxFuture;
 use journal::Blocking;
 use parking_lot::Mutex;
@@ -78,6 +79,7 @@ struct Query {
     /// The only tenant of a query whose series get no tenant label.
     implied_tenant: OnceLock<TenantName>,
     staged: OnceLock<Staged>,
+    first_state: OnceLock<Arc<ClusterState>>,
     /// Set if the query reads other stores too.
     reachable: OnceLock<Reachable>,
     /// Set if the reader has asked for statistics.
@@ -181,6 +183,11 @@ impl QuerySlot {
 
     pub(super) fn staged(&self) -> Option<&Staged> {
         self.query.staged.get()
+    }
+
+    /// The state that the query's first call has passed.
+    pub(super) fn first_state(&self, newest: &Arc<ClusterState>) -> &Arc<ClusterState> {
+        self.query.first_state.get_or_init(|| newest.clone())
     }
 
     pub(super) fn reach(&self, reachable: Reachable) {

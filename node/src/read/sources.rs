@@ -419,9 +419,9 @@ pub trait Views: Send + Sync {
     fn tombstones(&self, _tenants: &[Matcher], _effect: Effect) -> TenantTombstones {
         TenantTombstones::new()
     }
-    /// The cutoffs of retention rules, for the tenants in which they may hide something selected.
-    fn cutoffs(&self, _selection: &Selection) -> TenantTombstones {
-        TenantTombstones::new()
+    /// The state with the cutoffs of retention rules. A view that wraps another must forward it.
+    fn state(&self) -> Option<Arc<cluster::ClusterState>> {
+        None
     }
     /// When the last correction of some of these times of a tenant took effect.
     fn corrected_ms(&self, _tenant: &TenantName, _times: TimeRange) -> Option<i64> {

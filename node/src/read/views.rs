@@ -1,12 +1,12 @@
 //! The cluster's state as reads need it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::state::{Effect, LostDisk};
 use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState, WallClock};
 use proto::{Matcher, NodeId, TenantName};
-use storage::Selection;
 use storage::erase::TenantTombstones;
 
 use super::sources::{ReadView, RingReplicas, TenantView, TimeRange, Views};
@@ -106,14 +106,8 @@ impl Views for ClusterViews {
         self.0.state().all_tombstones(effect, |name| tenants.iter().all(|it| it.matches(name)))
     }
 
-    fn cutoffs(&self, selection: &Selection) -> TenantTombstones {
-        let Selection { tenants, start_ms, .. } = selection;
-        // A read of downsampled data includes neighbouring windows.
-        let start_ms = start_ms.saturating_sub(86_400_000);
-        let state = self.0.state();
-        let own = state.cutoffs(|name| tenants.iter().all(|it| it.matches(name)));
-        let near = own.filter(|(_, cutoffs)| cutoffs.overlaps(start_ms, i64::MAX));
-        near.filter_map(|(name, it)| Some((TenantName::new(name).ok()?, it.clone()))).collect()
+    fn state(&self) -> Option<Arc<ClusterState>> {
+        Some(self.0.state())
     }
 
     fn corrected_ms(&self, tenant: &TenantName, times: TimeRange) -> Option<i64> {

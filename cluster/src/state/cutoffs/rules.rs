@@ -9,7 +9,7 @@ use crate::state::series_deletions::not_after;
 pub(super) const DAY_MS: i64 = 86_400_000;
 
 /// How long the series of a selector are kept, unless an earlier rule matches them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RetentionRule {
     matchers: Vec<(String, MatchOp, String)>,
     /// `None` keeps them as long as the tenant's other series.
@@ -17,7 +17,7 @@ pub struct RetentionRule {
 }
 
 /// A tenant's rules as of one day. Each lets samples expire before its *cutoff*.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Cutoffs {
     pub(super) rules: Vec<RetentionRule>,
     /// Days since 1970.

@@ -139,6 +139,7 @@ impl Coordinator<'_> {
             external_labels: fanout.sources.local.external_labels(),
             resolution_max_ms: fanout.resolution_max_ms,
             list: fanout.sources.bucket.as_ref().map(|bucket| bucket.list_version()),
+            cutoffs: fanout.cutoffs_hash(),
             timeout: self.deadline.saturating_duration_since(Instant::now()),
             bytes_max: fanout.slot.budget.limit(),
             fetched_bytes_max: settings.fetched_bytes_max,

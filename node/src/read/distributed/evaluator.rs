@@ -184,6 +184,9 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
         deadline,
         slot: Arc::new(slot),
     };
+    if fanout.cutoffs_hash() != task.cutoffs {
+        return Err(Status::aborted("its retention rules have other cutoffs"));
+    }
     let settings = Settings {
         blocking: parts.blocking.clone(),
         splitting: task.splitting,

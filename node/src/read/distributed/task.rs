@@ -21,7 +21,7 @@ use crate::read::workspace::QuerySpace;
 
 /// Plans and partial results are internal types of the engine, which any release may change. Raise
 /// the last number when they change between releases.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/5");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/6");
 
 /// The coordinator's settings apply, so the result does not depend on who evaluates a part.
 #[derive(Serialize, Deserialize)]
@@ -39,6 +39,8 @@ pub(super) struct Task {
     pub resolution_max_ms: i64,
     /// The version of the coordinator's list of the bucket; `None` if it reads no bucket.
     pub list: Option<(i64, u64)>,
+    /// The hash of the retention rules' cutoffs with which the coordinator reads.
+    pub cutoffs: u64,
     pub timeout: Duration,
     pub bytes_max: u64,
     pub fetched_bytes_max: u64,

@@ -1,0 +1,121 @@
+//! Gives all reads of a query the same cutoffs of retention rules. Those move every day, and a sum
+//! whose pieces had different ones would have a part of the expiring day.
+
+use std::sync::Arc;
+
+use cluster::ClusterState;
+use proto::TenantName;
+use storage::Selection;
+use storage::erase::TenantTombstones;
+
+use crate::read::fanout::Fanout;
+use crate::read::{Notice, ReadError};
+
+/// A read of downsampled data includes neighbouring windows.
+const NEIGHBOURS_MS: i64 = 86_400_000;
+
+impl Fanout {
+    /// The cutoffs that may hide something selected, and the warning of a read that they do not
+    /// cover. Call it after the read, since a source may have erased more meanwhile.
+    pub(super) fn cutoffs(
+        &self,
+        selection: &Selection,
+    ) -> Result<(TenantTombstones, Vec<String>), ReadError> {
+        let Some(newest) = self.sources.views.state() else { return Ok(Default::default()) };
+        let first = self.slot.first_state(&newest);
+        let is_selected = |name: &str| selection.tenants.iter().all(|it| it.matches(name));
+        let start_ms = selection.start_ms.saturating_sub(NEIGHBOURS_MS);
+        let near = first.cutoffs(is_selected).filter(|(_, it)| it.overlaps(start_ms, i64::MAX));
+        let near = near.filter_map(|(name, it)| Some((TenantName::new(name).ok()?, it.clone())));
+        let is_overtaken = !Arc::ptr_eq(first, &newest)
+            && newest.cutoffs(is_selected).any(|(tenant, cutoffs)| {
+                cutoffs.overlaps(start_ms, i64::MAX) && newest.erases_more_than(first, tenant)
+            });
+        if !is_overtaken {
+            return Ok((near.collect(), Vec::new()));
+        }
+        let why = "retention rules have let samples expire during the query; try again";
+        Ok((near.collect(), self.accept_missing([Notice::Incomplete(why.to_owned())], false)?))
+    }
+
+    /// Equal on two nodes if their parts of this query would have the same cutoffs.
+    pub(in crate::read) fn cutoffs_hash(&self) -> u64 {
+        let is_read = |name: &str| TenantName::new(name).is_ok_and(|it| self.scope.has(&it));
+        let hash_of =
+            |state: Arc<ClusterState>| self.slot.first_state(&state).cutoffs_hash(is_read);
+        self.sources.views.state().map_or(0, hash_of)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use cluster::state::{Cutoffs, RetentionRule};
+    use parking_lot::Mutex;
+    use proto::Matcher;
+    use serde_json::json;
+
+    use super::*;
+    use crate::read::fakes::{fanout, sources};
+    use crate::read::sources::{ReadView, Views};
+
+    const DAY_MS: i64 = 86_400_000;
+
+    struct Moving {
+        inner: Arc<dyn Views>,
+        state: Mutex<Arc<ClusterState>>,
+    }
+
+    impl Views for Moving {
+        fn view(&self) -> ReadView {
+            self.inner.view()
+        }
+
+        fn state(&self) -> Option<Arc<ClusterState>> {
+            Some(self.state.lock().clone())
+        }
+    }
+
+    /// Tenant `a` keeps `up` for a week. Its cutoffs are final as of one day, and pending as of another.
+    fn state(final_day: i64, pending_day: Option<i64>) -> Arc<ClusterState> {
+        let rules = [RetentionRule::new(&[Matcher::equal("__name__", "up")], Some(7))];
+        let pending = pending_day.map(|day| {
+            json!({"cutoffs": Cutoffs::at(&rules, day * DAY_MS), "final_ms": 0, "shorter": []})
+        });
+        let finals = [Cutoffs::at(&rules, final_day * DAY_MS)];
+        let mut state = json!(ClusterState::default());
+        state["cutoffs"] = json!({"a": {"finals": finals, "pending": pending}});
+        Arc::new(serde_json::from_value(state).unwrap())
+    }
+
+    fn query_on(views: &Arc<Moving>) -> Fanout {
+        let mut sources = sources(1, 1, Vec::new());
+        sources.views = views.clone();
+        fanout(sources, u64::MAX)
+    }
+
+    /// The first day that is shown, and whether the read warns.
+    fn read(query: &Fanout, start_day: i64) -> (Option<i64>, bool) {
+        let selection = Selection { start_ms: start_day * DAY_MS, ..Selection::default() };
+        let (cutoffs, warnings) = query.cutoffs(&selection).unwrap();
+        let last_ms = cutoffs.values().find_map(|it| it.last_ms());
+        (last_ms.map(|ms| (ms + 1) / DAY_MS), !warnings.is_empty())
+    }
+
+    #[tokio::test]
+    async fn a_query_keeps_its_cutoffs_and_warns_once_samples_after_them_may_be_erased() {
+        let inner = sources(1, 1, Vec::new()).views;
+        let views = Arc::new(Moving { inner, state: Mutex::new(state(100, None)) });
+        let early = query_on(&views);
+        assert_eq!(read(&early, 0), (Some(93), false));
+        assert_eq!(early.cutoffs_hash(), query_on(&views).cutoffs_hash());
+
+        *views.state.lock() = state(100, Some(101));
+        let late = query_on(&views);
+        assert_eq!([read(&early, 0), read(&late, 0)], [(Some(93), false), (Some(94), false)]);
+        assert_ne!(early.cutoffs_hash(), late.cutoffs_hash());
+
+        *views.state.lock() = state(101, None);
+        assert_eq!([read(&early, 0), read(&late, 0)], [(Some(93), true), (Some(94), false)]);
+        assert_eq!(read(&early, 99), (None, false));
+    }
+}
