@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use cluster::state::Cutoffs;
 use parking_lot::Mutex;
 use proto::labels::{METRIC_NAME, split_label};
 use proto::rpc::HeadPage;
@@ -37,6 +38,9 @@ pub(crate) struct UsageQuestion {
     /// Exclusive.
     end_ms: i64,
     pub bytes_max: u64,
+    /// For the preview of a retention rule, the tenant's cutoffs without it and with it.
+    #[serde(default)]
+    pub change: Option<[Cutoffs; 2]>,
 }
 
 /// What some series take.
@@ -70,6 +74,8 @@ pub(crate) struct Sums {
     pub ranges: Vec<BlockRange>,
     pub marked_bytes: u64,
     pub deleted_bytes: u64,
+    /// What the change of cutoffs frees. It is negative if a rule keeps series for longer.
+    pub saved_bytes: i64,
     /// Why the sums may be too low.
     pub gaps: BTreeSet<String>,
 }
@@ -108,6 +114,7 @@ impl Sums {
         self.ranges.extend(other.ranges);
         self.marked_bytes += other.marked_bytes;
         self.deleted_bytes += other.deleted_bytes;
+        self.saved_bytes += other.saved_bytes;
         self.gaps.extend(other.gaps);
         Ok(())
     }
@@ -207,6 +214,7 @@ impl RunningQuery<'_> {
             start_ms: times.start_ms,
             end_ms: times.end_ms,
             bytes_max: budget.limit(),
+            change: None,
         };
         let sink = Arc::new(Mutex::new(ActiveSeries {
             question: question.clone(),

@@ -19,6 +19,8 @@ use crate::config::{millis, retention};
 
 mod by_selector;
 
+pub(crate) use by_selector::Insertion;
+
 /// The retention rules of each tenant that has some.
 pub(crate) type RetentionRules = BTreeMap<String, Vec<RetentionRule>>;
 

@@ -164,6 +164,34 @@ fn a_metric_counts_from_its_first_sample_to_its_last() {
 }
 
 #[test]
+fn a_preview_leaves_out_what_other_rules_keep_or_expire_already() {
+    let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
+    import_history(cluster.folder(), &METRICS, now_ms());
+    let limits = cluster.folder().join("limits.yml");
+    let rules = [("noisy", "5y"), ("constant", "5d"), ("{}", "7d")]
+        .map(|(selector, period)| json!({"selector": selector, "period": period}));
+    let file = json!({"retention": {"tenants": {"a": {"by_selector": rules}}}});
+    std::fs::write(&limits, file.to_string()).unwrap();
+    cluster.nodes[0].flags.push(format!("--receive.limits-config-file={}", limits.display()));
+    start(&mut cluster);
+    let node = &cluster.nodes[0];
+    usage_once(node, &[], |report| report["ranges"].as_array().is_some_and(|it| it.len() == 2));
+    let bytes_of =
+        |selector: &str, flag: &str| usage(node, &[flag, selector])["totals"]["bytes"].take();
+    for (keep, selector, saved, advice) in [
+        ("2d", "{team='1'}", bytes_of("exploding{team='1'}", "--start=-7d"), "insert it as rule 3"),
+        ("7d", "noisy{team='1'}", bytes_of("noisy{team='1'}", "--end=-7d"), "insert it as rule 1"),
+        ("2d", "constant", bytes_of("constant", "--start=-7d"), "replaces rule 2"),
+        ("7d", "exploding", json!(0), "insert it as rule 3"),
+        ("1y", "exploding", json!(0), "insert it as rule 3"),
+    ] {
+        let preview = usage(node, &["--tenant=a", "--keep", keep, selector])["preview"].take();
+        assert!(is_near(&preview["saved_bytes"], saved.as_u64().unwrap(), 2), "{saved}: {preview}");
+        assert!(preview["lines"].as_str().unwrap().contains(advice), "{selector}: {preview}");
+    }
+}
+
+#[test]
 fn selectors_marks_and_damage_apply_to_blocks() {
     let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
     import_history(cluster.folder(), &METRICS, now_ms());

@@ -195,12 +195,14 @@ impl QueryApi {
         let peers_time = options.timeout.min(self.parts().settings.timeout) / 2;
         let running = self.querier.admit(options).await?;
         let matchers = running.parse(texts.clone(), |texts| parse_filters(&texts)).await??.concat();
-        let lines = asked
-            .change
-            .map(|change| change.lines(&scope, &texts.concat(), &matchers, &reporter.tenant_label));
-        let lines = lines.transpose()?;
-        let found = running.usage(&matchers, asked.label.clone(), asked.times, async |question| {
-            reporter.gather_stored(&scope, question, running.slot(), peers_time).await
+        let (rules, _) = self.parts().limits.retention_rules();
+        let proposal = asked.change.map(|change| {
+            change.propose(&scope, &texts.concat(), &matchers, &reporter.tenant_label, &rules)
+        });
+        let proposal = proposal.transpose()?;
+        let found = running.usage(&matchers, asked.label.clone(), asked.times, async |mut all| {
+            all.change = proposal.as_ref().and_then(|proposal| proposal.cutoffs(now_ms));
+            reporter.gather_stored(&scope, all, running.slot(), peers_time).await
         });
         let (mut sums, mut warnings) = found.await?;
         let mut reads = None;
@@ -217,12 +219,13 @@ impl QueryApi {
             let held: u64 = head.partitions.iter().map(|partition| partition.held_bytes).sum();
             let series_bytes =
                 (held + head.symbol_bytes).checked_div(head.series()).filter(|_| sees_all);
+            let saved_bytes = sums.saved_bytes;
             let mut report = UsageReport::of(sums, series_bytes);
             report.time_ms = now_ms;
             report.label.clone_from(&asked.label);
             report.source = if reporter.meter.bucket.is_some() { "bucket" } else { "disks" }.into();
             if let Some(reads) = reads {
-                let evidence = Evidence::new(&reporter, &scope, reads, lines.is_some());
+                let evidence = Evidence::new(&reporter, &scope, reads, proposal.is_some());
                 let since_ms = evidence.fill(&mut report.rows, asked.unused_since_ms).min(now_ms);
                 report.reads_since_ms = Some(since_ms);
                 if (1..since_ms).contains(&asked.unused_since_ms) {
@@ -230,7 +233,7 @@ impl QueryApi {
                     warnings.insert(format!("these metrics may have been read before {since}"));
                 }
             }
-            report.preview = asked.change.zip(lines).map(|(it, lines)| it.preview(&report, lines));
+            report.preview = proposal.map(|proposal| proposal.preview(&report, saved_bytes));
             // A young cluster has no blocks yet.
             if report.totals.bytes == 0 && params.get("sort").is_none_or(|sort| sort == "bytes") {
                 asked.rank = |row| row.amount.active_series;

@@ -1,6 +1,6 @@
 //! Measures the blocks of the bucket, or of this node's disk.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use cluster::Cluster;
 use cluster::state::Effect;
@@ -8,10 +8,11 @@ use futures::stream::{self, StreamExt};
 use journal::Blocking;
 use parking_lot::Mutex;
 use proto::TenantName;
+use proto::tombstones::{Tombstone, Tombstones};
 use storage::block::LocalBlocks;
 use storage::bucket::BucketIndex;
 use storage::timeline::{BlockState, BlockSummary, Timeline};
-use storage::usage::{Grouping, UsageCache};
+use storage::usage::{BlockUsage, Grouping, UsageCache};
 use storage::{Budget, Selection};
 
 use super::{Amount, BlockRange, ROW_BYTES, Sums, UsageQuestion};
@@ -41,6 +42,8 @@ struct Pass {
     /// `None` for the local blocks.
     bucket: Option<Arc<BucketIndex>>,
     question: UsageQuestion,
+    /// The tombstones of the question's change.
+    change: OnceLock<[Vec<Tombstone>; 2]>,
     budget: Arc<Budget>,
     sums: Mutex<Sums>,
 }
@@ -61,7 +64,8 @@ impl Meter {
     ) -> Result<Sums, ReadError> {
         let at_once = if bucket.is_some() { READS_MAX } else { 1 };
         let budget = slot.budget.clone();
-        let pass = Arc::new(Pass { meter: self, bucket, question, budget, sums: Mutex::default() });
+        let (change, sums) = Default::default();
+        let pass = Arc::new(Pass { meter: self, bucket, question, change, budget, sums });
         let own = pass.clone();
         let jobs = slot.run(&pass.meter.blocking, move || own.plan()).await.ok_or_else(ended)??;
         let own = pass.clone();
@@ -104,6 +108,9 @@ fn ended() -> ReadError {
 impl Pass {
     fn plan(&self) -> Result<Vec<Job>, ReadError> {
         let selections = self.question.compile()?;
+        if let Some(change) = &self.question.change {
+            self.change.get_or_init(|| change.each_ref().map(|it| it.tombstones().collect()));
+        }
         let mut sums = self.sums.lock();
         sums.gaps.extend(self.bucket.as_ref().and_then(|_| (self.meter.why_incomplete)()));
         sums.gaps.extend(selections.iter().find_map(|selection| self.damage_of(selection)));
@@ -164,13 +171,31 @@ impl Pass {
         slot.poll_on(&pool, Box::pin(self.read(job))).await.ok_or_else(ended)?
     }
 
+    async fn usage(&self, job: &Job, grouping: &Grouping) -> Result<Arc<BlockUsage>, ReadError> {
+        let Pass { meter, budget, .. } = self;
+        Ok(match &self.bucket {
+            Some(index) => meter.cache.in_bucket(index, job.block.ulid, grouping, budget).await?,
+            None => meter.cache.on_disk(&meter.local, job.block.ulid, grouping, budget)?,
+        })
+    }
+
+    /// The selected bytes that a block keeps. Only the cutoffs that lie after it erase from it.
+    async fn kept_bytes(&self, job: &Job, cutoffs: &[Tombstone]) -> Result<i64, ReadError> {
+        let erasing = cutoffs.iter().filter(|it| job.block.span.to_ms <= it.end_ms + 1);
+        let all = job.grouping.tombstones.all().iter().chain(erasing);
+        let mut grouping = Grouping::clone(&job.grouping);
+        grouping.tombstones = Arc::new(Tombstones::new(all.cloned().collect()));
+        Ok(self.usage(job, &grouping).await?.groups.iter().map(|it| it.bytes as i64).sum())
+    }
+
     async fn read(self: Arc<Self>, job: Job) -> Result<(), ReadError> {
-        let Pass { meter, budget, question, .. } = &*self;
+        let Pass { budget, question, .. } = &*self;
         let BlockSummary { ulid, span, .. } = job.block;
-        let usage = match &self.bucket {
-            Some(index) => meter.cache.in_bucket(index, ulid, &job.grouping, budget).await?,
-            None => meter.cache.on_disk(&meter.local, ulid, &job.grouping, budget)?,
-        };
+        let usage = self.usage(&job, &job.grouping).await?;
+        if let Some([before, after]) = self.change.get() {
+            let saved = self.kept_bytes(&job, before).await? - self.kept_bytes(&job, after).await?;
+            self.sums.lock().saved_bytes += saved;
+        }
         // New series fill only the end of a block. Rounding keeps the ranges of the others equal.
         let first_ms = usage.groups.iter().map(|group| group.times_ms.0).min();
         let late_ms = first_ms.map_or(0, |ms| ms.saturating_sub(span.from_ms).max(0));

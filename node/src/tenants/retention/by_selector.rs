@@ -31,8 +31,8 @@ pub(super) fn parse(entries: Vec<Entry>) -> Result<Vec<(u64, RetentionRule)>, St
     for Entry { selector, period } in entries {
         let line = selector.referenced.line();
         let matchers = matchers_of(selector.value.trim(), &mut regexes);
-        let mut matchers = matchers.map_err(|why| format!("line {line}: the selector {why}"))?;
-        matchers.retain(|matcher| !matches_all(matcher));
+        let matchers =
+            narrowing(matchers.map_err(|why| format!("line {line}: the selector {why}"))?);
         let days = days_of(&period.value).map_err(|why| {
             format!("line {}: the period {:?} {why}", period.referenced.line(), period.value)
         })?;
@@ -43,11 +43,7 @@ pub(super) fn parse(entries: Vec<Entry>) -> Result<Vec<(u64, RetentionRule)>, St
             ));
         }
         earlier.push((line, matchers.clone()));
-        // A tombstone finds its series by a label that they have.
-        if matchers.iter().all(Matcher::matches_empty) {
-            matchers.push(Matcher::equal(METRIC_NAME, "").negated());
-        }
-        let rule = RetentionRule::new(&matchers, days);
+        let rule = rule_of(matchers, days);
         bytes += rule.bytes();
         rules.push((line, rule));
         if rules.len() > RULES_MAX || bytes > RETENTION_RULES_BYTES_MAX {
@@ -58,6 +54,40 @@ pub(super) fn parse(entries: Vec<Entry>) -> Result<Vec<(u64, RetentionRule)>, St
         }
     }
     Ok(rules)
+}
+
+/// A list with one more rule, which is as late in it as it can be.
+pub(crate) struct Insertion {
+    pub rules: Vec<RetentionRule>,
+    pub at: usize,
+    /// Whether it takes the place of a rule with the same selector.
+    pub replaces: bool,
+}
+
+impl Insertion {
+    pub(crate) fn of(rules: &[RetentionRule], selector: &[Matcher], days: u32) -> Insertion {
+        let own = narrowing(selector.to_vec());
+        let each = rules.iter().map(|rule| narrowing(rule.compile().unwrap_or_default()));
+        let wider = each.enumerate().find(|(_, wider)| is_within(&own, wider));
+        let replaces = wider.as_ref().is_some_and(|(_, wider)| is_within(wider, &own));
+        let at = wider.map_or(rules.len(), |(at, _)| at);
+        let mut rules = rules.to_vec();
+        rules.splice(at..at + usize::from(replaces), [rule_of(own, Some(days))]);
+        Insertion { rules, at, replaces }
+    }
+}
+
+fn rule_of(mut matchers: Vec<Matcher>, days: Option<u32>) -> RetentionRule {
+    // A tombstone finds its series by a label that they have.
+    if matchers.iter().all(Matcher::matches_empty) {
+        matchers.push(Matcher::equal(METRIC_NAME, "").negated());
+    }
+    RetentionRule::new(&matchers, days)
+}
+
+fn narrowing(mut matchers: Vec<Matcher>) -> Vec<Matcher> {
+    matchers.retain(|matcher| !matches_all(matcher));
+    matchers
 }
 
 /// The usual ways to write that.
@@ -84,6 +114,7 @@ mod tests {
     use proptest::prelude::*;
     use storage::bucket::compaction::Retention;
 
+    use super::{Insertion, Regexes, matchers_of};
     use crate::tenants::limits_file::Limits;
 
     /// The first rule is in line 5.
@@ -113,6 +144,27 @@ mod tests {
             let error = limits.replace(file(rules)).unwrap_err();
             assert!(error.contains(&format!("line {line}")) && error.contains(cause), "{error}");
             assert_eq!(limits.retention_rules(), before);
+        }
+    }
+
+    #[test]
+    fn a_new_rule_goes_before_the_first_one_that_would_leave_it_no_series() {
+        let rules = [("'{job=\"slo\"}'", "5y"), ("'{__name__=~\"u.*\"}'", "30d"), ("'{}'", "90d")];
+        for (known, selector, at, replaces) in [
+            (0, "up", 0, false),
+            (1, "up", 1, false),
+            (3, "up", 1, false),
+            (3, "up{job='slo'}", 0, false),
+            (3, "{team='x'}", 2, false),
+            (3, "{job='slo'}", 0, true),
+            (3, "{__name__=~'.+'}", 2, true),
+        ] {
+            let (all, _) = Limits::fixed(&file(&rules)).unwrap().retention_rules();
+            let matchers = matchers_of(selector, &mut Regexes::default()).unwrap();
+            let found = Insertion::of(&all["a"][..known], &matchers, 7);
+            assert_eq!((found.at, found.replaces), (at, replaces), "{selector}");
+            assert_eq!(found.rules.len(), known + usize::from(!replaces));
+            assert_eq!(found.rules[at].days(), Some(7));
         }
     }
 

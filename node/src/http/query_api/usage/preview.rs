@@ -1,5 +1,6 @@
 //! What a retention or a drop rule for a selector would save, and its lines for the limits file.
 
+use cluster::state::{Cutoffs, RetentionRule};
 use proto::{MatchOp, Matcher};
 use serde::{Deserialize, Serialize};
 
@@ -9,6 +10,7 @@ use crate::http::query_api::params::{Params, invalid};
 use crate::http::query_api::reply::ApiError;
 use crate::read::TenantScope;
 use crate::read::usage::BlockRange;
+use crate::tenants::retention::{Insertion, RetentionRules};
 
 const DAY_MS: i64 = 86_400_000;
 const DAYS_MIN: i64 = 2;
@@ -18,6 +20,14 @@ const DAYS_MAX: i64 = 36_500;
 pub(super) enum Change {
     Keep { days: i64 },
     Drop,
+}
+
+/// A change for one tenant and selector.
+pub(super) struct Proposal {
+    change: Change,
+    lines: String,
+    /// The tenant's retention rules without it and with it.
+    lists: Option<[Vec<RetentionRule>; 2]>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -44,13 +54,15 @@ impl Change {
         }
     }
 
-    pub(super) fn lines(
+    /// `rules` are the retention rules of all tenants.
+    pub(super) fn propose(
         self,
         scope: &TenantScope,
         selector: &str,
         matchers: &[Matcher],
         tenant_label: &str,
-    ) -> Result<String, ApiError> {
+        rules: &RetentionRules,
+    ) -> Result<Proposal, ApiError> {
         let tenant =
             scope.payer().ok_or_else(|| invalid("tenant", "a preview needs one tenant"))?;
         if matchers.iter().any(|matcher| matcher.name() == tenant_label) {
@@ -63,38 +75,60 @@ impl Change {
             let why = "a drop rule needs a matcher that does not match the empty value";
             return Err(invalid("match[]", why));
         }
+        let mut lists = None;
         let (section, list, entries) = match self {
-            Change::Keep { days } => (
-                "retention",
-                "by_selector:  # the first match wins",
-                vec![format!("selector: {}, period: {days}d", quoted(selector.trim()))],
-            ),
+            Change::Keep { days } => {
+                let before = rules.get(tenant.as_str()).cloned().unwrap_or_default();
+                let insertion = Insertion::of(&before, matchers, days as u32);
+                let list = format!("by_selector:  # {}", advice(&insertion));
+                lists = Some([before, insertion.rules]);
+                let entry = format!("selector: {}, period: {days}d", quoted(selector.trim()));
+                ("retention", list, vec![entry])
+            }
             Change::Drop => (
                 "write",
-                "metric_relabel_configs:  # replaces the list under default",
+                "metric_relabel_configs:  # replaces the list under default".to_owned(),
                 drop_rules(matchers),
             ),
         };
         let entries = String::from_iter(entries.iter().map(|it| format!("        - {{{it}}}\n")));
         let tenant = quoted(tenant.as_str());
-        Ok(format!("{section}:\n  tenants:\n    {tenant}:\n      {list}\n{entries}"))
+        let lines = format!("{section}:\n  tenants:\n    {tenant}:\n      {list}\n{entries}");
+        Ok(Proposal { change: self, lines, lists })
+    }
+}
+
+impl Proposal {
+    pub(super) fn cutoffs(&self, now_ms: i64) -> Option<[Cutoffs; 2]> {
+        Some(self.lists.as_ref()?.each_ref().map(|rules| Cutoffs::at(rules, now_ms)))
     }
 
-    pub(super) fn preview(self, report: &UsageReport, lines: String) -> Preview {
-        let preview =
-            Preview { lines, readers: Readers::of_all(&report.rows), ..Preview::default() };
-        match self {
-            Change::Keep { days } => {
-                let cutoff_ms = (report.time_ms.div_euclid(DAY_MS) - days) * DAY_MS;
-                let old = report.ranges.iter().filter(|range| range.to_ms <= cutoff_ms);
-                let saved_bytes = Some(old.map(|range| range.bytes).sum());
-                Preview { cutoff_ms: Some(cutoff_ms), saved_bytes, ..preview }
-            }
+    /// `saved_bytes` is what its cutoffs free.
+    pub(super) fn preview(self, report: &UsageReport, saved_bytes: i64) -> Preview {
+        let readers = Readers::of_all(&report.rows);
+        let preview = Preview { lines: self.lines, readers, ..Preview::default() };
+        match self.change {
+            Change::Keep { days } => Preview {
+                cutoff_ms: Some((report.time_ms.div_euclid(DAY_MS) - days) * DAY_MS),
+                saved_bytes: Some(saved_bytes.max(0).unsigned_abs()),
+                ..preview
+            },
             Change::Drop => {
                 let each = report.ranges.chunk_by(|a, b| a.resolution_ms == b.resolution_ms);
                 Preview { saved_bytes_per_day: Some(each.map(bytes_per_day).sum()), ..preview }
             }
         }
+    }
+}
+
+/// The preview holds only if the rule gets this position.
+fn advice(Insertion { rules, at, replaces }: &Insertion) -> String {
+    let number = at + 1;
+    let earlier = if *at > 0 { "; earlier rules keep their series" } else { "" };
+    match (rules.len(), replaces) {
+        (_, true) => format!("replaces rule {number} of the tenant's list{earlier}"),
+        (1, false) => "the first match wins".to_owned(),
+        (_, false) => format!("insert it as rule {number} of the tenant's list{earlier}"),
     }
 }
 
@@ -161,7 +195,7 @@ mod tests {
     use super::*;
 
     /// Each range has its first and last hour, 1 if it is uncompacted, and its bytes.
-    fn report(ranges: &[[i64; 4]]) -> UsageReport {
+    fn ranges_of(ranges: &[[i64; 4]]) -> Vec<BlockRange> {
         let ranges = ranges.iter().map(|[from, to, uncompacted, bytes]| BlockRange {
             resolution_ms: 0,
             from_ms: from * DAY_MS / 24,
@@ -169,16 +203,7 @@ mod tests {
             uncompacted: *uncompacted == 1,
             bytes: *bytes as u64,
         });
-        UsageReport { time_ms: 5 * DAY_MS - 1, ranges: ranges.collect(), ..UsageReport::default() }
-    }
-
-    #[test]
-    fn a_retention_saves_the_blocks_that_end_by_its_cutoff() {
-        let report = report(&[[0, 24, 0, 1], [24, 48, 0, 10], [24, 49, 0, 100]]);
-        for (days, saved) in [(2, 11), (3, 1), (4, 0)] {
-            let preview = Change::Keep { days }.preview(&report, String::new());
-            assert_eq!(preview.saved_bytes, Some(saved));
-        }
+        ranges.collect()
     }
 
     #[test]
@@ -190,7 +215,7 @@ mod tests {
             (&[[0, 8, 0, 0], [8, 16, 0, 0], [22, 24, 0, 10]], 120),
             (&[[0, 48, 0, 0], [48, 50, 1, 4], [49, 50, 1, 1]], 60),
         ] {
-            assert_eq!(bytes_per_day(&report(ranges).ranges), saved, "{ranges:?}");
+            assert_eq!(bytes_per_day(&ranges_of(ranges)), saved, "{ranges:?}");
         }
     }
 }
