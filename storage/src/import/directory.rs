@@ -137,7 +137,7 @@ impl Importer<'_> {
         };
         seen.compare(local, &meta);
         if self.has(local, &meta) {
-            (self.report)(Progress::Present(local));
+            self.skip(local);
             return Ok(());
         }
         (self.report)(Progress::Begun(local));

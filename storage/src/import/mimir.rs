@@ -154,7 +154,7 @@ impl Importer<'_> {
         for (block, is_present) in blocks.iter().zip(present) {
             let local = block.as_local(writer);
             if is_present && !self.rereads {
-                (self.report)(Progress::Present(&local));
+                self.skip(&local);
                 continue;
             }
             let imported = self.copy(source, block, &local, scratch).await?;

@@ -79,7 +79,7 @@ impl Importer<'_> {
         let dir = scratch.join(UNNAMED.to_string());
         let mut meta = self.meta_for(local)?;
         if self.has(local, &meta) {
-            (self.report)(Progress::Present(local));
+            self.skip(local);
         } else {
             (self.report)(Progress::Begun(local));
             let block = OpenBlock::verified(self.files.as_ref(), &dir, local).await?;

@@ -6,7 +6,7 @@ use proto::Labels;
 use proto::tombstones::{DeletedTimes, Tombstone, label_texts};
 
 use super::local::OpenBlock;
-use super::{Importer, relabel};
+use super::{Importer, Progress, relabel};
 use crate::StorageError;
 use crate::block::BlockMeta;
 use crate::erase::{may_have, trim};
@@ -31,6 +31,8 @@ pub struct Sifted {
     pub excepted: BTreeSet<String>,
     /// The deletions that hide something.
     pub deletions: BTreeSet<String>,
+    /// The deletions for the times of blocks that were imported before, and are not read again.
+    pub of_skipped: BTreeSet<String>,
     /// Whether some imported chunk is not hidden as a whole.
     pub has_visible: bool,
     /// The first and the last imported time.
@@ -61,6 +63,15 @@ impl Importer<'_> {
     /// What the last sieve has met.
     pub fn sifted(&self) -> &Sifted {
         &self.sifted
+    }
+
+    /// Leaves out a block that was imported before. Its samples may have been deleted since.
+    pub(super) fn skip(&mut self, meta: &BlockMeta) {
+        let all = self.sieve.deleted.iter();
+        let near =
+            all.filter(|it| may_have(it, meta.min_time, meta.max_time, meta.resolution_ms()));
+        self.sifted.of_skipped.extend(near.map(|it| it.deletion.clone()));
+        (self.report)(Progress::Present(meta));
     }
 
     /// The block, or a copy without some samples; `None` if that would be empty.

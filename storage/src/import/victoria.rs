@@ -284,7 +284,7 @@ impl Importer<'_> {
         let is_known = probe.samples > 0.0;
         if is_known && !self.rereads && self.inventory.has_source(meta.ulid) {
             (self.report)(Progress::Found(1));
-            (self.report)(Progress::Present(&outline));
+            self.skip(&outline);
         } else if !self.is_dry {
             let is_settled = day.end + SETTLED_MS <= (self.now_ms)();
             let mark = (is_known && is_settled).then_some(mark);

@@ -1,5 +1,7 @@
 //! What an import leaves out or replaces, and what it says about that afterwards.
 
+use std::collections::BTreeSet;
+
 use clap::ArgMatches;
 use cluster::state::Effect;
 use proto::labels::METRIC_NAME;
@@ -128,20 +130,25 @@ pub(super) async fn plain(
 /// The warnings about a plain import. Fails if a deletion hides all of it.
 pub(super) fn review(sifted: &Sifted, warn: &mut dyn FnMut(String)) -> Result<(), String> {
     if !sifted.excepted.is_empty() {
-        let more = sifted.excepted.len().checked_sub(NAMES_MAX + 1);
-        let more = more.map(|count| format!(" and {} more", count + 1)).unwrap_or_default();
-        let names = Vec::from_iter(sifted.excepted.iter().take(NAMES_MAX).cloned()).join(", ");
+        let names = first_of(&sifted.excepted);
         warn(format!(
-            "the times for which loaded rules have results were left out of {names}{more}; see \
+            "the times for which loaded rules have results were left out of {names}; see \
              --keep-rule-results"
+        ));
+    }
+    let advice = "see `granary series ls` and the limits file. To show them, remove any such rule, \
+        and import them with --replace";
+    if !sifted.of_skipped.is_empty() {
+        let ids = first_of(&sifted.of_skipped);
+        warn(format!(
+            "the deletions or retention rules {ids} may have removed samples that were imported \
+             before, and this run does not bring those back: {advice}"
         ));
     }
     if sifted.deletions.is_empty() {
         return Ok(());
     }
-    let ids = Vec::from_iter(sifted.deletions.iter().take(NAMES_MAX).cloned()).join(", ");
-    let advice = "see `granary series ls` and the limits file. To show them, remove any such rule, \
-        and import them with --replace";
+    let ids = first_of(&sifted.deletions);
     if !sifted.has_visible {
         return Err(format!(
             "the deletions or retention rules {ids} hide all imported samples: {advice}"
@@ -149,6 +156,14 @@ pub(super) fn review(sifted: &Sifted, warn: &mut dyn FnMut(String)) -> Result<()
     }
     warn(format!("the deletions or retention rules {ids} hide some imported samples: {advice}"));
     Ok(())
+}
+
+fn first_of(names: &BTreeSet<String>) -> String {
+    let first = Vec::from_iter(names.iter().take(NAMES_MAX).cloned()).join(", ");
+    match names.len().saturating_sub(NAMES_MAX) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
 }
 
 /// What `--replace` replaces, and the sieve that imports nothing else.

@@ -88,6 +88,11 @@ fn an_import_replaces_some_hours_and_each_correction_can_be_undone() {
     fs::write(&file, format!("m 5 {}\n# EOF\n", seconds(start_ms))).unwrap();
     let error = run(&cluster, &["import", "--tenant=a", &file.display().to_string()]).unwrap_err();
     assert!(error.contains("hide all imported samples"), "{error}");
+    fs::write(&file, format!("kept 5 {0}\nm 6 {0}\n# EOF\n", seconds(start_ms))).unwrap();
+    for warning in ["hide some imported samples", "this run does not bring those back"] {
+        let said = run(&cluster, &["import", "--tenant=a", &file.display().to_string()]).unwrap();
+        assert!(said.contains(warning), "{said}");
+    }
     node.ask_json(&["series", "delete", "--tenant=a", "--yes", "m"]);
     assert_eq!(values(&cluster, "m"), [0.0; 0]);
 }
