@@ -17,6 +17,9 @@ use crate::tenants::retention::time_text;
 
 const NOTHING_EXPIRED: &str = "No block in the bucket has expired. A block expires only once the \
     coarser resolutions that are kept for longer have its samples.\n";
+const PENDING_RULES: &str = "Changed rules in by_selector wait for --delete-delay, and this command \
+    does not end that wait. To shorten it, remove them, lower that flag on all nodes, and add them \
+    again.\n";
 
 /// Response of `/api/v1/granary/retention/apply`.
 #[derive(Deserialize)]
@@ -27,6 +30,8 @@ struct Expired {
     disk: Option<Amount>,
     disk_retention_ms: BTreeMap<String, i64>,
     snapshots: Vec<Folder>,
+    #[serde(default)]
+    has_pending_rules: bool,
 }
 
 pub(super) fn command() -> Command {
@@ -70,6 +75,10 @@ impl Expired {
     }
 
     fn text(&self) -> String {
+        self.blocks_text() + if self.has_pending_rules { PENDING_RULES } else { "" }
+    }
+
+    fn blocks_text(&self) -> String {
         if self.is_empty() {
             return NOTHING_EXPIRED.to_owned();
         }

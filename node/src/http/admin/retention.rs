@@ -118,6 +118,7 @@ pub(super) async fn apply(
         "disk": edge.blocks.shortened_on_disk().map(|it| it.amount),
         "snapshots": snapshots,
         "disk_retention_ms": confirmation.disks_ms,
+        "has_pending_rules": edge.cluster.state().shortening_cutoffs().next().is_some(),
     });
     if is_dry_run {
         return HttpResponse::Ok().json(found);

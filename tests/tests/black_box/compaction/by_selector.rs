@@ -151,6 +151,8 @@ fn a_node_without_a_bucket_erases_only_one_tenants_series_and_not_while_its_file
     other.send(node);
     set_rules(&file, "3d");
     wait_status(node, "after 3d");
+    let applied = node.ask(&["retention", "apply", "--dry-run"]);
+    assert!(String::from_utf8_lossy(&applied.stdout).contains("not end that wait"), "{applied:?}");
     set_rules(&file, "30m");
     history.has_sum(node, 0, [7, 0, 3, 3]).unwrap();
     tests::clock::pause(Duration::from_secs(17));
