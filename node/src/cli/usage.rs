@@ -152,6 +152,9 @@ fn summary(report: &UsageReport) -> String {
     ] {
         text.extend((bytes > 0).then(|| format!("{} {what}.\n", size(bytes))));
     }
+    if report.rows.iter().any(|row| row.memory_bytes > Some(0)) {
+        text += "Memory is an estimate for one copy.\n";
+    }
     text.extend(report.reads_since_ms.map(date).map(|since| {
         format!("Reads are known since {since}. Only queries that name a metric count.\n")
     }));

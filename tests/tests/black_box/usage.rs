@@ -182,6 +182,7 @@ fn a_preview_leaves_out_what_other_rules_keep_or_expire_already() {
         ("2d", "{team='1'}", bytes_of("exploding{team='1'}", "--start=-7d"), "insert it as rule 3"),
         ("7d", "noisy{team='1'}", bytes_of("noisy{team='1'}", "--end=-7d"), "insert it as rule 1"),
         ("2d", "constant", bytes_of("constant", "--start=-7d"), "replaces rule 2"),
+        ("2d", "{__name__=~'no.*'}", json!(0), "rule 1 comes first for the series that it matches"),
         ("7d", "exploding", json!(0), "insert it as rule 3"),
         ("1y", "exploding", json!(0), "insert it as rule 3"),
     ] {

@@ -1,6 +1,8 @@
 //! What a retention or a drop rule for a selector would save, and its lines for the limits file.
 
 use cluster::state::{Cutoffs, RetentionRule};
+use proto::labels::METRIC_NAME;
+use proto::tombstones::Tombstone;
 use proto::{MatchOp, Matcher};
 use serde::{Deserialize, Serialize};
 
@@ -28,6 +30,9 @@ pub(super) struct Proposal {
     lines: String,
     /// The tenant's retention rules without it and with it.
     lists: Option<[Vec<RetentionRule>; 2]>,
+    selector: Vec<Matcher>,
+    /// The rules before it.
+    earlier: Vec<RetentionRule>,
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -76,11 +81,13 @@ impl Change {
             return Err(invalid("match[]", why));
         }
         let mut lists = None;
+        let mut earlier = Vec::new();
         let (section, list, entries) = match self {
             Change::Keep { days } => {
                 let before = rules.get(tenant.as_str()).cloned().unwrap_or_default();
                 let insertion = Insertion::of(&before, matchers, days as u32);
                 let list = format!("by_selector:  # {}", advice(&insertion));
+                earlier = before[..insertion.at].to_vec();
                 lists = Some([before, insertion.rules]);
                 let entry = format!("selector: {}, period: {days}d", quoted(selector.trim()));
                 ("retention", list, vec![entry])
@@ -94,7 +101,7 @@ impl Change {
         let entries = String::from_iter(entries.iter().map(|it| format!("        - {{{it}}}\n")));
         let tenant = quoted(tenant.as_str());
         let lines = format!("{section}:\n  tenants:\n    {tenant}:\n      {list}\n{entries}");
-        Ok(Proposal { change: self, lines, lists })
+        Ok(Proposal { change: self, lines, lists, selector: matchers.to_vec(), earlier })
     }
 }
 
@@ -103,10 +110,29 @@ impl Proposal {
         Some(self.lists.as_ref()?.each_ref().map(|rules| Cutoffs::at(rules, now_ms)))
     }
 
+    /// Names the reported metrics whose selected series an earlier rule may match.
+    fn taken_by(&self, rule: &RetentionRule, report: &UsageReport) -> Option<String> {
+        let rule = Tombstone::new("", rule.compile()?, 0, 0);
+        let mut taken = report.rows.iter().filter(|row| {
+            let metric = [Matcher::equal(METRIC_NAME, &row.value)];
+            rule.may_match(&[&metric, &self.selector[..]].concat())
+        });
+        let first = quoted(&taken.next()?.value);
+        Some(match taken.count() {
+            0 => format!("the series that it matches of {first}"),
+            more => format!("the series that it matches of {first} and {more} more"),
+        })
+    }
+
     /// `saved_bytes` is what its cutoffs free.
     pub(super) fn preview(self, report: &UsageReport, saved_bytes: i64) -> Preview {
         let readers = Readers::of_all(&report.rows);
-        let preview = Preview { lines: self.lines, readers, ..Preview::default() };
+        let notes = (1..).zip(&self.earlier).filter_map(|(number, rule)| {
+            let metrics = self.taken_by(rule, report)?;
+            Some(format!("        # rule {number} comes first for {metrics}\n"))
+        });
+        let lines = self.lines.clone() + &String::from_iter(notes);
+        let preview = Preview { lines, readers, ..Preview::default() };
         match self.change {
             Change::Keep { days } => Preview {
                 cutoff_ms: Some((report.time_ms.div_euclid(DAY_MS) - days) * DAY_MS),
@@ -124,11 +150,10 @@ impl Proposal {
 /// The preview holds only if the rule gets this position.
 fn advice(Insertion { rules, at, replaces }: &Insertion) -> String {
     let number = at + 1;
-    let earlier = if *at > 0 { "; earlier rules keep their series" } else { "" };
     match (rules.len(), replaces) {
-        (_, true) => format!("replaces rule {number} of the tenant's list{earlier}"),
+        (_, true) => format!("replaces rule {number} of the tenant's list"),
         (1, false) => "the first match wins".to_owned(),
-        (_, false) => format!("insert it as rule {number} of the tenant's list{earlier}"),
+        (_, false) => format!("insert it as rule {number} of the tenant's list"),
     }
 }
 
