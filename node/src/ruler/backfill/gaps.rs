@@ -342,13 +342,15 @@ impl Gaps {
         let mut samples = Vec::new();
         // The last step before this one, apart from those that have failed.
         let mut before = &Cell::default();
+        let outlasted = self.outlasted_step(cells, taken);
         for (step, cell) in cells.iter().enumerate().take(self.evaluated) {
             let has_sample = cell.new.is_some() || cell.is_stored || cell.has_marker;
             if cell.has_failed && !has_sample {
                 continue;
             }
             let has_ended = before.new.is_some()
-                || before.is_stored && before.is_evaluated && !cell.is_evaluated;
+                || before.is_stored && before.is_evaluated && !cell.is_evaluated
+                || outlasted == Some(step);
             before = cell;
             let time_ms = self.grid.time_ms(step);
             // After the job's end, the group's evaluator may still have to record this time.
@@ -370,6 +372,18 @@ impl Gaps {
             }
         }
         samples
+    }
+
+    /// The first gap after a series' stored values, if those still show there and the rule lacks
+    /// the series. Another ruler may have recorded it for longer, as MetricsQL's `rate` does.
+    fn outlasted_step(&self, cells: &[Cell<'_>], taken: &[Vec<Has>]) -> Option<usize> {
+        let last = cells.iter().rposition(|cell| cell.is_stored).filter(|_| !self.is_shared)?;
+        let gap = (last + 1..self.evaluated).find(|step| {
+            self.grid.is_of_job(*step) && taken.iter().all(|steps| steps[*step] == Has::Nothing)
+        })?;
+        let is_shown = self.grid.time_ms(gap) - self.grid.time_ms(last) < self.grid.lookback_ms
+            && cells[last..gap].iter().all(|cell| !cell.has_marker);
+        is_shown.then_some(gap)
     }
 
     fn is_deleted(&self, labels: &Labels, time_ms: i64) -> bool {

@@ -139,6 +139,21 @@ fn a_series_that_ends_while_its_rule_fails_gets_its_marker_afterwards() {
 }
 
 #[test]
+fn a_series_that_another_ruler_has_recorded_for_longer_ends_at_the_first_gap() {
+    let rule = [recorded(&[("a=1", "vv......"), ("a=2", "vvvvvvvv")])];
+    for (stored, first_ms, wanted) in [
+        ("vvvv....", 40, &["....x...", "....vvvv"][..]),
+        ("vvvv....", 50, &[".....x..", ".....vvv"]),
+        ("vvvv....", 60, &["......vv"]),
+        ("vvvvx...", 50, &[".....vvv"]),
+    ] {
+        let gaps = gaps(&[("a=1", stored), ("a=2", "vvvv....")], 0);
+        let gaps = Gaps { grid: Grid { job_ms: (first_ms, 70), ..GRID }, ..gaps };
+        assert_eq!(drawn(&gaps, &rule), wanted, "{stored} {first_ms}");
+    }
+}
+
+#[test]
 fn a_series_that_ends_between_two_runs_gets_its_marker_in_either_order() {
     let rule = [recorded(&[("a=1", "vvvv...."), ("a=2", "....vvvv")])];
     for (stored, job_ms, wanted) in [
