@@ -69,8 +69,10 @@ fn lack_of(columns: &Columns, open: TimeRange) -> Option<Lack> {
     }
     let hole = (0..last).rfind(|at| {
         let [from_ms, to_ms] = [timestamps[*at], timestamps[at + 1]];
+        // The first distances may be those between the two servers of a pair.
+        let usual_ms = interval_ms(last).max(late::interval_ms(columns, *at).unwrap_or(0));
         !is_stale(values[*at])
-            && to_ms - from_ms > 5 * interval_ms(if *at == 0 { last } else { *at }) / 2
+            && to_ms - from_ms > 5 * usual_ms / 2
             && from_ms < open.end_ms
             && open.start_ms < to_ms
     });
@@ -128,6 +130,7 @@ mod tests {
         for complete in ["29 30", "14 21 28", "1 2 3x", "1 2 3x 29 30", "0 1 9 10x", "2 17"] {
             assert_eq!(lack(complete), None, "{complete}");
         }
+        assert_eq!(lack("10 11 16 21 26 31"), None);
         assert_eq!(lack("28 29"), Some(Lack::Rest(29 * 60_000)));
         assert_eq!(lack("28"), Some(Lack::Rest(28 * 60_000)));
         assert_eq!(lack("20 21 22 27"), Some(Lack::Rest(27 * 60_000)));
