@@ -164,6 +164,26 @@ fn a_metric_counts_from_its_first_sample_to_its_last() {
 }
 
 #[test]
+fn a_retention_saves_only_the_blocks_that_end_by_its_cutoff() {
+    let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
+    // A block begins on an even day, and this one has a sample of the next day too.
+    let first_day = (now_ms() / DAY_MS - 6) / 2 * 2;
+    let lines = [0, 1].map(|day| format!("m 1 {}\n", (first_day + day) * 86_400));
+    let file = cluster.folder().join("history.om");
+    std::fs::write(&file, lines.concat() + "# EOF\n").unwrap();
+    import(cluster.folder(), &file, &["--tenant=a"]).unwrap();
+    start(&mut cluster);
+    let node = &cluster.nodes[0];
+    let all = usage_once(node, &[], |report| report["rows_matched"] == 1)["totals"]["bytes"].take();
+    for days in 3..=7 {
+        let preview =
+            usage(node, &["--tenant=a", &format!("--keep={days}d"), "m"])["preview"].take();
+        let is_before = preview["cutoff_ms"].as_i64().unwrap() >= (first_day + 2) * DAY_MS;
+        assert_eq!(preview["saved_bytes"], if is_before { all.clone() } else { json!(0) });
+    }
+}
+
+#[test]
 fn a_preview_leaves_out_what_other_rules_keep_or_expire_already() {
     let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
     import_history(cluster.folder(), &METRICS, now_ms());

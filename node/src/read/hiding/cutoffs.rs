@@ -75,7 +75,7 @@ mod tests {
         }
     }
 
-    /// Tenant `a` keeps `up` for a week. Its cutoffs are final as of one day, and pending as of another.
+    /// Tenant `a` keeps `up` for a week, with final and pending cutoffs as of these days.
     fn state(final_day: i64, pending_day: Option<i64>) -> Arc<ClusterState> {
         let rules = [RetentionRule::new(&[Matcher::equal("__name__", "up")], Some(7))];
         let pending = pending_day.map(|day| {
