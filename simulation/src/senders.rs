@@ -10,6 +10,7 @@ use http_body_util::Full;
 use hyper::Request;
 use proto::remote_write::RequestWriter;
 use proto::{Labels, TenantName};
+use tokio::sync::RwLock;
 use tokio::time::sleep;
 
 use self::judge::{Judge, RULES};
@@ -33,6 +34,9 @@ const TENANT: &str = "a";
 /// Time limit of a request.
 const LIMIT: Duration = Duration::from_secs(10);
 
+/// Senders share it during a write. A query that holds it alone sees only whole scrapes.
+type WriteLock = Rc<RwLock<()>>;
+
 /// Runs a seed.
 pub fn run(seed: u64) -> Ending {
     takeover::seed(seed);
@@ -51,6 +55,7 @@ fn execute(mut random: Random, trace: &SharedTrace) -> Result<(), SimulationErro
     let servers = random.pick([2, 2, 3]);
     let healthy = random.index(servers);
     let sends_up = random.percent(70);
+    let writes = WriteLock::default();
     for number in 0..servers {
         let server = match number == healthy {
             true => Server { failures_percent: 0, outage: 0..0, sends_up },
@@ -58,16 +63,17 @@ fn execute(mut random: Random, trace: &SharedTrace) -> Result<(), SimulationErro
         };
         let name = format!("prometheus-{number}");
         let scrapes = server.scrapes(&targets, &mut random);
-        fleet.sim.client(name.clone(), send(name, scrapes, trace.clone()));
+        fleet.sim.client(name.clone(), send(name, scrapes, writes.clone(), trace.clone()));
     }
     let cut_ms = random.between(CALM_MS, CALM_MS + 20_000);
     let cut_off = cut_ms..cut_ms + random.between(120_000, 320_000);
     trace.event(format!("{servers} servers, down in {outage:?}; one is cut off in {cut_off:?}"));
-    fleet.sim.client("single", send(String::new(), script::with_backlog(&cut_off), trace.clone()));
+    let scrapes = script::with_backlog(&cut_off);
+    fleet.sim.client("single", send(String::new(), scrapes, writes.clone(), trace.clone()));
 
     let outcome = Rc::new(RefCell::new(None));
     let reported = outcome.clone();
-    let judge = Judge { targets, random, trace: trace.clone() };
+    let judge = Judge { targets, random, writes, trace: trace.clone() };
     fleet.sim.client("reader", async move {
         reported.replace(Some(judge.run().await));
         Ok(())
@@ -101,7 +107,12 @@ fn start_nodes(random: &mut Random, trace: &SharedTrace) -> Result<Fleet, Simula
 }
 
 /// Sends each scrape until a node accepts it.
-async fn send(replica: String, scrapes: Vec<Scrape>, trace: SharedTrace) -> turmoil::Result {
+async fn send(
+    replica: String,
+    scrapes: Vec<Scrape>,
+    writes: WriteLock,
+    trace: SharedTrace,
+) -> turmoil::Result {
     for (scrape, node) in scrapes.iter().zip(NODES.iter().cycle()) {
         sleep_until(scrape.sent_ms).await;
         let mut body = RequestWriter::default();
@@ -112,6 +123,7 @@ async fn send(replica: String, scrapes: Vec<Scrape>, trace: SharedTrace) -> turm
             let labels = Labels::from_pairs(pairs.filter(|(_, value)| !value.is_empty()))?;
             body.series(&labels, &[(EPOCH_MS + scrape.time_ms, *value)]);
         }
+        let _writing = writes.read().await;
         loop {
             let request = Request::post("/api/v1/receive")
                 .header("THANOS-TENANT", TENANT)

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::script::{CALM_MS, END_MS, RATE, SCRAPE_MS, TARGETS, Target};
-use super::{LIMIT, NODES, sleep_until};
+use super::{LIMIT, NODES, WriteLock, sleep_until};
 use crate::error::SimulationError;
 use crate::random::Random;
 use crate::rules::clients::ask_node;
@@ -32,6 +32,7 @@ const ALERT_AGE_S_MAX: f64 = 25.0;
 pub struct Judge {
     pub targets: Vec<Target>,
     pub random: Random,
+    pub writes: WriteLock,
     pub trace: SharedTrace,
 }
 
@@ -47,9 +48,12 @@ impl Judge {
     pub async fn run(mut self) -> Result<()> {
         for now_ms in (CALM_MS..END_MS).step_by(7_000) {
             sleep_until(now_ms).await;
-            // The pieces of a query read at different moments, so only one that reads once has to
-            // be right while a scrape arrives.
+            // During a write, a query may see a stale marker without the successor, as it may with
+            // a single server.
+            let writes = self.writes.clone();
+            let paused = writes.write().await;
             self.check_versions("build_info", now_ms..=now_ms).await?;
+            drop(paused);
             let past_ms = self.random.between(CALM_MS, now_ms) / 1000 * 1000 - 10_000;
             self.check_versions(VERSIONS, past_ms..=past_ms).await?;
             self.check_alert(now_ms).await?;
