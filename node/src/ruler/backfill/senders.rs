@@ -2,7 +2,7 @@
 //! good. A sender that is gone looks the same, so only the operator can decide.
 
 use proto::labels::METRIC_NAME;
-use proto::{Labels, Matcher, is_stale};
+use proto::{Labels, MatchOp, Matcher, is_stale};
 use query::Columns;
 
 use super::{Reader, Refusal};
@@ -21,7 +21,10 @@ const GONE_AFTER_MS: i64 = 3 * 3_600_000;
 /// The default of Prometheus, for a target with a single sample.
 const INTERVAL_MS: i64 = 60_000;
 
-/// What an `up` series lacks, after its sample of this time.
+/// OTLP senders have this series in place of `up`.
+const TARGET_INFO: &str = "target_info";
+
+/// What the series of a target lacks, after its sample of this time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Lack {
     Hole(i64),
@@ -47,8 +50,9 @@ impl Ruler {
         let options = QueryOptions { reach: Reach::Nowhere, ..source.options() };
         let running = reader.querier.admit(options).await?;
         let times = TimeRange { start_ms: accepted_ms - GONE_AFTER_MS, end_ms: now_ms };
-        let up = vec![Matcher::equal(METRIC_NAME, "up")];
-        let lacks = running.inspect(up, times, move |columns| lack_of(columns, open)).await;
+        let names = Matcher::new(METRIC_NAME, MatchOp::Regex, &format!("up|{TARGET_INFO}"));
+        let names = vec![names.expect("a valid pattern")];
+        let lacks = running.inspect(names, times, move |columns| lack_of(columns, open)).await;
         match lacks.map_err(Refusal::from) {
             Ok(lacks) => note(&lacks.unwrap_or_default(), plan),
             Err(Refusal::TooLarge(why)) => {
@@ -82,8 +86,11 @@ fn lack_of(columns: &Columns, open: TimeRange) -> Option<Lack> {
 fn note(lacks: &[(Labels, Lack)], plan: &mut Plan) {
     let mut stops = Vec::new();
     let mut holes = Vec::new();
+    let mut quiet = Vec::new();
     for (labels, lack) in lacks {
+        let is_otlp = labels.get(METRIC_NAME) == Some(TARGET_INFO);
         match lack {
+            Lack::Rest(time_ms) if is_otlp => quiet.push((*time_ms, labels)),
             Lack::Rest(time_ms) => stops.push((*time_ms, labels)),
             Lack::Hole(time_ms) => holes.push((*time_ms, labels)),
         }
@@ -100,6 +107,15 @@ fn note(lacks: &[(Labels, Lack)], plan: &mut Plan) {
             shorter.unwrap_or_default()
         ));
     }
+    // OTLP has no stale markers, so a refusal would follow each pod that has ended.
+    plan.warnings.extend(quiet.iter().max().map(|(time_ms, labels)| {
+        format!(
+            "{} of the OTLP senders stop, the last one {labels} at {}. If it has a backlog, the \
+             results will lack that, until you replace them with --replace",
+            quiet.len(),
+            date(*time_ms)
+        )
+    }));
     plan.warnings.extend(holes.iter().max().map(|(time_ms, labels)| {
         format!(
             "{} of the targets have a gap, the last one {labels} after {}. Samples that still \
@@ -123,6 +139,16 @@ mod tests {
             columns.values.push(if is_marker { f64::from_bits(proto::STALE_NAN_BITS) } else { 1. });
         }
         lack_of(&columns, TimeRange { start_ms: 600_000, end_ms: 1_800_000 })
+    }
+
+    #[test]
+    fn an_otlp_sender_that_stops_gets_a_warning_and_no_refusal() {
+        for (metric, expected) in [("up", [1, 0]), (TARGET_INFO, [0, 1])] {
+            let labels = Labels::from_pairs([(METRIC_NAME, metric)]).unwrap();
+            let mut plan = Plan::default();
+            note(&[(labels, Lack::Rest(0))], &mut plan);
+            assert_eq!([plan.missing.len(), plan.warnings.len()], expected);
+        }
     }
 
     #[test]

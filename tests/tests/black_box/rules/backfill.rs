@@ -269,6 +269,12 @@ fn times_that_a_sender_may_still_deliver_are_refused() {
     send("behind", 59..62, 1.0);
     let printed = backfill(&cluster, times, &[]).unwrap();
     assert!(printed.contains("g n 6 0 0 0") && !printed.contains("warning"), "{printed}");
+
+    let otlp = tests::write::labels(&[("__name__", "target_info"), ("job", "shop")]);
+    tests::write::write(cluster.nodes[0].at.write, Some("a"), &[(otlp, vec![(start_ms, 1.0)])])
+        .unwrap();
+    let printed = backfill(&cluster, times, &[]).unwrap();
+    assert!(printed.contains("1 of the OTLP senders stop"), "{printed}");
 }
 
 #[test]
