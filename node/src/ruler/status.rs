@@ -12,9 +12,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Ruler;
 use super::board::{Evaluated, Outcome};
-use super::definition::Parsed;
+use super::definition::{Definition, Parsed};
 use crate::config::millis;
 use crate::read::TenantScope;
+use crate::tenants::source_tenants::SourceTenants;
 
 /// The time of something that never happened, as Go prints it.
 const NEVER: &str = "0001-01-01T00:00:00Z";
@@ -38,6 +39,9 @@ pub(crate) struct GroupStatus {
     late_labels: Texts,
     waits_for: String,
     lacks_alertmanager: bool,
+    /// What its rules leave out without failing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -190,7 +194,19 @@ impl Ruler {
             late_labels: late.as_ref().map(|late| late.labels.clone()).unwrap_or_default(),
             waits_for: String::new(),
             lacks_alertmanager: self.lacks_alertmanager(evaluated),
+            warning: self.omission_of(definition),
         }
+    }
+
+    fn omission_of(&self, definition: &Definition) -> Option<String> {
+        let Definition { key, group, tenant, .. } = definition;
+        let sources = SourceTenants::of(group, self.tenant_label()).ok()??;
+        let metric = sources.omitted_metric(group, tenant.as_str())?;
+        Some(format!(
+            "the group {:?} does not read {metric} from its own tenant {tenant}, because it cannot \
+             tell those series from its results: give the rule a label such as scope: global",
+            key.name
+        ))
     }
 
     fn rule_status(&self, rule: &Rule, outcome: &Outcome, group: &Evaluated) -> RuleStatus {

@@ -63,6 +63,18 @@ impl SourceTenants {
         Ok(LabelPolicy(allowed))
     }
 
+    /// A metric that the group reads, but not from its own tenant: no label tells those series
+    /// from its results.
+    pub(crate) fn omitted_metric<'g>(&self, group: &'g Group, owner: &str) -> Option<&'g str> {
+        let told_apart = namesakes(group, self.names.name());
+        let recording = group.rules.iter().filter(|rule| rule.alerting.is_none());
+        recording.map(|rule| rule.name.as_str()).find(|name| {
+            self.includes(owner)
+                && group.rules.iter().any(|rule| rule.selects_by_name(name))
+                && !told_apart.iter().any(|selector| selector[0].value() == *name)
+        })
+    }
+
     /// `user` is the author as the users file has it now.
     pub(crate) fn check_author(&self, name: &str, user: Option<&Identity>) -> Result<(), String> {
         let Some(user) = user else {
@@ -138,6 +150,20 @@ mod tests {
             let text = format!("{{name: g, source_tenants: [a], rules: [{}]}}", rules.join(","));
             let found = namesakes(&rules::read_group(&text).unwrap(), "tenant_id");
             assert_eq!(Vec::from_iter(found.iter().map(|it| it[1].value())), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn only_a_group_that_cannot_tell_its_results_apart_omits_a_metric() {
+        for (owner, rule, wanted) in [
+            ("a", "expr: sum(x)", Some("x")),
+            ("a", "expr: sum(x), labels: {scope: all}", None),
+            ("a", "expr: sum(y)", None),
+            ("b", "expr: sum(x)", None),
+        ] {
+            let text = format!("{{name: g, source_tenants: [a], rules: [{{record: x, {rule}}}]}}");
+            let group = rules::read_group(&text).unwrap();
+            assert_eq!(sources_of("a").omitted_metric(&group, owner), wanted, "{owner}: {rule}");
         }
     }
 

@@ -122,10 +122,9 @@ impl QueryApi {
             if let Some(warning) = warning.as_ref().filter(|_| is_strict) {
                 return Err(ApiError::unavailable(warning));
             }
-            written(
-                &answer(groups, &params)?,
-                warning.into_iter().chain(of_files).chain(omission).collect(),
-            )
+            let of_groups = groups.iter().filter_map(|group| group.warning.clone());
+            let warnings = of_groups.chain(warning).chain(of_files).chain(omission).collect();
+            written(&answer(groups, &params)?, warnings)
         });
         body.await?.map(json_body)
     }

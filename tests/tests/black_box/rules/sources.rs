@@ -90,6 +90,8 @@ fn a_group_of_a_file_counts_each_tenant() {
     wait_rows(http, "copy", &[("a", "5")]);
     let twice = "max_over_time(x{tenant_id='cluster'}[1h]) and count_over_time(x[1h]) > 1";
     wait_rows(http, twice, &[("", "5")]);
+    let listed = ask_by_get(http, "/api/v1/rules", &[], &ROOT).unwrap().warnings;
+    assert!(matches!(&listed[..], [it] if it.contains("\"sum\" does not read x")), "{listed:?}");
     let (status, text) = call(http, "", "POST", "{name: g, source_tenants: [a], rules: []}");
     assert!(status == 403 && text.contains("--rules.tenant-federation"), "{status} {text}");
 }
