@@ -117,6 +117,13 @@ impl Config {
                     .to_owned(),
             );
         }
+        if self.thanos_address.is_some() && self.thanos_labels.is_empty() {
+            warnings.push(
+                "--thanos.address is set without --thanos.label: if one Thanos Query reads from \
+                 another, the upper one silently skips granary. Set --thanos.label=store=granary"
+                    .to_owned(),
+            );
+        }
         warnings
     }
 

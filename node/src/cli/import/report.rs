@@ -185,7 +185,8 @@ impl Report {
             text +=
                 "the samples and the bytes to read are estimated from five minutes of each day\n";
         } else if self.has_days && self.present > 0 {
-            text += "days that were there count as done, unless --reread is given\n";
+            text += "warning: days that were there count as done, so samples that the source has \
+                received for them since may be missing. --reread imports those\n";
         }
         let oldest_ms = all.filter_map(|totals| Some(totals.times_ms?.0)).min();
         let Some(oldest_ms) = oldest_ms else { return text };
