@@ -43,6 +43,7 @@ pub struct PackedGroup {
     tenant: TenantName,
     resolution_ms: i64,
     hidden_labels: Vec<(String, String)>,
+    external_labels: Vec<(String, String)>,
     buffers: Vec<Bytes>,
     chunks: Vec<PackedChunk>,
     numbers: Vec<u32>,
@@ -124,6 +125,11 @@ impl PackedSeries {
         self.groups.iter_mut().for_each(|group| group.hidden_labels = labels.to_vec());
     }
 
+    /// See [`PackedGroup::external_labels`].
+    pub(crate) fn set_external_labels(&mut self, labels: &[(String, String)]) {
+        self.groups.iter_mut().for_each(|group| group.external_labels = labels.to_vec());
+    }
+
     /// Number of series.
     pub fn len(&self) -> usize {
         self.groups.iter().map(PackedGroup::len).sum()
@@ -169,6 +175,7 @@ impl PackedSeries {
                 tenant,
                 resolution_ms,
                 hidden_labels: Vec::new(),
+                external_labels: Vec::new(),
                 buffers,
                 chunks,
                 numbers,
@@ -297,6 +304,11 @@ impl PackedGroup {
     /// differ only in these are replicas, like those of an HA pair.
     pub fn hidden_labels(&self) -> &[(String, String)] {
         &self.hidden_labels
+    }
+
+    /// The labels that the series have got from a block of another system in the bucket.
+    pub fn external_labels(&self) -> &[(String, String)] {
+        &self.external_labels
     }
 
     /// Number of series.

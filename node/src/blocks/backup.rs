@@ -342,6 +342,15 @@ impl Backups {
         }))
     }
 
+    /// Whether the backup of a cluster has anything that changes the results of queries.
+    pub(super) async fn has_rules_or_deletions(&self, id: &str) -> Result<bool, StorageError> {
+        let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, id).await?;
+        let Backup { rule_groups, deletions, series_deletions, cutoffs, .. } =
+            saved.map(|saved| saved.state).unwrap_or_default();
+        let has_deletions = !deletions.is_empty() || !series_deletions.is_empty();
+        Ok(has_deletions || !cutoffs.is_empty() || !rule_groups.is_empty())
+    }
+
     /// Fails if these disks are behind the bucket, and must not catch up with it.
     pub(super) async fn check_rollback(&self) -> Result<(), StorageError> {
         match self.last_heartbeat().await? {

@@ -86,6 +86,10 @@ impl ListStanding for Shipping {
         self.listings.why_no_queries()
     }
 
+    fn unrestored_cluster(&self) -> Option<String> {
+        self.listings.unrestored_cluster()
+    }
+
     fn has_lost_list(&self) -> bool {
         self.listings.has_lost_list()
     }

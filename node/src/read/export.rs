@@ -114,7 +114,7 @@ impl RunningQuery<'_> {
         let rules = self.fanout.rules();
         let workers = self.parts.workers;
         let slot = self.slot().clone();
-        slot.note(self.fanout.replica_notices(&parts));
+        slot.note(self.fanout.notices_of(&parts).iter().cloned());
         let written = self.compute(move || {
             let ExportRequest { times, aggregate, hides_tenant, keeps_deltas, .. } = request;
             let coarser = resolution_notice(&parts, resolution_max_ms).filter(Notice::is_coarser);
@@ -187,6 +187,11 @@ impl Export {
         self.coarser_notice.clone().filter(|_| self.needs_coarser.load(Ordering::Relaxed))
     }
 
+    /// Whether the reader has said that it computes rates.
+    fn is_for_rates(&self) -> bool {
+        self.wanted.aggregate == Aggregate::Counter
+    }
+
     fn sorted_entries(&self) -> Vec<Entry> {
         let ranks = self.names.ranks();
         let mut entries = Vec::from_iter((0..self.merged.len()).map(|index| {
@@ -241,10 +246,26 @@ impl<'e> ExportedSeries<'e> {
             *columns = columns.split_off(early);
         }
         if self.entry.is_delta {
-            *columns = totals::running_totals(columns, &self.export.slot)?;
+            let padded = self.export.is_for_rates().then_some(wanted.times);
+            *columns = totals::running_totals(columns, padded, &self.export.slot)?;
+        } else if self.export.is_for_rates() && !self.export.merged.is_delta(self.entry.index) {
+            level(&mut columns.values);
         }
         Ok(())
     }
+}
+
+/// Removes the drops of a counter that only rounding has caused, which other engines would count as
+/// resets. Returns whether there were any.
+fn level(values: &mut [f64]) -> bool {
+    let mut before = 0.0;
+    let mut has_changed = false;
+    for value in values.iter_mut().filter(|value| !value.is_nan()) {
+        before = proto::leveled(before, *value);
+        has_changed |= before > *value;
+        *value = before;
+    }
+    has_changed
 }
 
 #[cfg(test)]

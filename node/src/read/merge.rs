@@ -3,6 +3,7 @@
 pub(super) mod pairs;
 mod placing;
 mod shards;
+mod splits;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -246,12 +247,14 @@ pub fn merge(
         by_pairs: HashTable::with_capacity(series),
         further: Vec::new(),
         dropped: BTreeMap::from([(Vec::new(), 0)]),
+        has_sent_tenants: false,
     };
     query::in_order(workers, placing.items(), &|item| placing.place(item), &mut |placed| {
         let group = &parts[placed.part as usize].groups()[placed.group as usize];
         merge.add(placed, group.hidden_labels(), rules, names);
         slot.check()
     })?;
+    slot.note(merge.split_series(&parts, rules, names));
     let Merge { mut merged, further, dropped, .. } = merge;
     let (ranks, servers) = ranks(&dropped, names);
     merged.servers = servers;
@@ -271,6 +274,8 @@ struct Merge {
     further: Vec<(u32, Copy)>,
     /// Numbers of the sets of dropped labels; the empty set is 0.
     dropped: BTreeMap<Vec<PairId>, u32>,
+    /// Whether any series was sent with a tenant label.
+    has_sent_tenants: bool,
 }
 
 impl Merge {
@@ -284,6 +289,7 @@ impl Merge {
     ) {
         let hidden = Vec::from_iter(hidden.iter().map(|(name, value)| names.intern(name, value)));
         let Placed { part, group, first, pairs, series, dropped, sent_tenants } = placed;
+        self.has_sent_tenants |= !sent_tenants.is_empty();
         let mut start = 0;
         let mut dropped = dropped.into_iter().peekable();
         let mut sent_tenants = sent_tenants.into_iter().peekable();
@@ -318,14 +324,18 @@ impl Merge {
         number
     }
 
+    /// The number of the series with these labels.
+    fn find(&self, pairs: &[PairId], hash: u64) -> Option<u32> {
+        self.by_pairs.find(hash, |number| self.merged.pairs(*number as usize) == pairs).copied()
+    }
+
     /// Adds a copy of the series with these labels.
     fn insert(&mut self, pairs: &[PairId], hash: u64, copy: Copy) {
-        let merged = &mut self.merged;
-        let known = self.by_pairs.find(hash, |number| merged.pairs(*number as usize) == pairs);
-        if let Some(number) = known {
-            self.further.push((*number, copy));
+        if let Some(number) = self.find(pairs, hash) {
+            self.further.push((number, copy));
             return;
         }
+        let merged = &mut self.merged;
         let number = merged.series.len() as u32;
         merged.pairs.extend_from_slice(pairs);
         let pairs_end = merged.pairs.len();

@@ -50,6 +50,12 @@ pub(crate) enum Notice {
     ShardsMerged { label: String, values: [String; 2] },
     /// The standby of an HA pair has taken over, and its kept requests are being stored.
     Switching,
+    /// Series differ only in this label, which the blocks of another system add.
+    SplitByLabel { label: String },
+    /// The same for a sent tenant label that names the series' own tenant.
+    SplitByTenant { label: String },
+    /// A cluster that has stopped has left rules or deletions in the directory of the bucket.
+    NotRestored { cluster: String },
 }
 
 /// The columns of [`Notice::effect`]. A strict reader accepts no partial response.
@@ -99,6 +105,9 @@ impl Notice {
             Notice::InterleavedSenders =>         [Warn, Warn, Warn, Fail, No,   No,   No],
             Notice::ShardsMerged { .. } =>        [Warn, Warn, Warn, Fail, No,   Warn, No],
             Notice::Switching =>                  [Warn, Warn, No,   Fail, No,   Warn, No],
+            Notice::SplitByLabel { .. } =>        [Warn, Warn, Warn, Fail, No,   Warn, No],
+            Notice::SplitByTenant { .. } =>       [Warn, Warn, No,   No,   No,   Warn, No],
+            Notice::NotRestored { .. } =>         [Warn, Warn, No,   Fail, No,   Warn, No],
         };
         row[reader as usize]
     }
@@ -192,6 +201,24 @@ impl fmt::Display for Notice {
             Notice::Switching => f.write_str(
                 "the newest samples may be missing: an HA pair is changing its elected server; try \
                  again in a few seconds",
+            ),
+            Notice::SplitByLabel { label } => write!(
+                f,
+                "series may be split or count twice: some differ only in {label}, an external \
+                 label of blocks from another system. If they are the same series, add {label} to \
+                 --query.replica-label"
+            ),
+            Notice::SplitByTenant { label } => write!(
+                f,
+                "series may be split or count twice: some differ only in {label}, which names \
+                 their own tenant. If they are results of Thanos Ruler, adopt its blocks for a \
+                 tenant that its rules do not read"
+            ),
+            Notice::NotRestored { cluster } => write!(
+                f,
+                "the result may have deleted or uncorrected samples, or lack those of rules: the \
+                 cluster {cluster} has left deletions or rules in the bucket. Run `granary cluster \
+                 restore {cluster}`"
             ),
         }
     }

@@ -67,6 +67,13 @@ impl Fanout {
         }
     }
 
+    /// What is in doubt about these series before they are merged.
+    pub(super) fn notices_of(&self, parts: &[PackedSeries]) -> Notices {
+        let former = self.sources.bucket.as_ref().and_then(|bucket| bucket.unrestored_cluster());
+        let not_restored = former.map(|cluster| Notice::NotRestored { cluster });
+        self.replica_notices(parts).into_iter().chain(not_restored).collect()
+    }
+
     /// The selected series of all sources, with their deleted samples and not merged yet.
     pub(super) async fn stored_series(
         &self,
@@ -239,7 +246,7 @@ impl Fanout {
         if let Some(sharded) = &self.slot.sharded {
             sharded.check_labels(&parts, &rules)?;
         }
-        let mut notices = Notices::from_iter(self.replica_notices(&parts));
+        let mut notices = self.notices_of(&parts);
         if let Some(notice) = resolution_notice(&parts, resolution_max_ms) {
             if request.resolution_max_ms == 0 {
                 notices.add(Notice::NeedsRaw);

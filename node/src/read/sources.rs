@@ -279,6 +279,10 @@ pub trait BucketReader: Send + Sync {
     fn why_no_queries(&self) -> Option<String> {
         None
     }
+    /// A former cluster whose rules or deletions are in the bucket, but not in effect.
+    fn unrestored_cluster(&self) -> Option<String> {
+        None
+    }
     /// The pool that polls a read of this share, if the read may compute for long.
     fn pool(&self, _selection: &Selection, _share: BucketShare) -> Option<Blocking> {
         None

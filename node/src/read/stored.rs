@@ -26,6 +26,8 @@ pub type StaleList = Box<dyn Fn() -> Option<String> + Send + Sync>;
 pub(crate) trait ListStanding: Send + Sync {
     /// See [`BucketReader::why_no_queries`].
     fn why_no_queries(&self) -> Option<String>;
+    /// See [`BucketReader::unrestored_cluster`].
+    fn unrestored_cluster(&self) -> Option<String>;
     /// See [`BucketReader::has_lost_list`].
     fn has_lost_list(&self) -> bool;
     /// Whether the nodes may be moving to this node's bucket.
@@ -104,6 +106,10 @@ impl BucketReader for StoredBlocks {
 
     fn why_no_queries(&self) -> Option<String> {
         self.standing.as_ref()?.why_no_queries()
+    }
+
+    fn unrestored_cluster(&self) -> Option<String> {
+        self.standing.as_ref()?.unrestored_cluster()
     }
 
     fn pool(&self, selection: &Selection, share: BucketShare) -> Option<Blocking> {

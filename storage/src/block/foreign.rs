@@ -65,6 +65,17 @@ impl ReadOptions {
         hidden.map(|(name, value)| (name.clone(), value.clone())).collect()
     }
 
+    /// The external labels of a block of others that its series show.
+    pub(crate) fn shown_of(&self, labels: &BTreeMap<String, String>) -> Vec<(String, String)> {
+        let without = self.foreign.as_ref().map(|foreign| &foreign.without);
+        labels
+            .iter()
+            .filter(|(name, value)| **name != self.tenant_label && !value.is_empty())
+            .filter(|(name, _)| without.is_none_or(|without| !without.contains(*name)))
+            .map(|(name, value)| (name.clone(), value.clone()))
+            .collect()
+    }
+
     /// Whether an external label is neither shown nor needed for the tenant.
     fn hides(&self, name: &str) -> bool {
         self.foreign.as_ref().is_some_and(|foreign| {
@@ -106,15 +117,7 @@ impl BlockMeta {
     /// The labels that all series of the block get: its external ones, as in Thanos. Those of
     /// granary's blocks only tell its nodes apart.
     pub(crate) fn labels_of_all(&self, options: &ReadOptions) -> Vec<(String, String)> {
-        if self.is_of_nodes() {
-            return Vec::new();
-        }
-        let labels = self.thanos.iter().flat_map(|thanos| &thanos.labels);
-        let without = options.foreign.as_ref().map(|foreign| &foreign.without);
-        labels
-            .filter(|(name, value)| **name != options.tenant_label && !value.is_empty())
-            .filter(|(name, _)| without.is_none_or(|without| !without.contains(*name)))
-            .map(|(name, value)| (name.clone(), value.clone()))
-            .collect()
+        let thanos = self.thanos.as_ref().filter(|_| !self.is_of_nodes());
+        thanos.map(|thanos| options.shown_of(&thanos.labels)).unwrap_or_default()
     }
 }

@@ -315,6 +315,7 @@ impl BucketIndex {
             series.set_resolution(resolution_ms);
             if !readable.block.is_of_nodes {
                 series.set_hidden_labels(&self.options().hidden_of(&readable.block.labels));
+                series.set_external_labels(&self.options().shown_of(&readable.block.labels));
             }
             Ok(series)
         });

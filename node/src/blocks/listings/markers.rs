@@ -65,6 +65,13 @@ impl Markers {
         private.find(|found| found.takeover >= own).map(|found| found.cluster.as_str())
     }
 
+    /// The neighbour, unless it has written a heartbeat since this cluster marked the bucket.
+    pub(super) fn predecessor(&self) -> Option<&str> {
+        let neighbour = self.neighbour()?;
+        let last_ms = self.heartbeats_ms.get(neighbour)?;
+        self.own.iter().all(|own| *last_ms < own.written_ms).then_some(neighbour)
+    }
+
     /// Refuses to take the bucket from a cluster that the operator has not named.
     pub(in crate::blocks) fn check_takeover(&self, from: Option<&str>) -> Result<(), String> {
         let Some(last) = self.last_other() else { return Ok(()) };

@@ -25,6 +25,8 @@ const NOT_THE_SAME: &str = "the bucket cannot be used: it is not the bucket that
 #[derive(Clone)]
 pub(in crate::blocks) struct Neighbour {
     cluster: Option<String>,
+    /// Whether it stopped before this cluster began, and has left rules or deletions.
+    needs_restore: bool,
     /// The cluster's last claim of the bucket at that time.
     claim: Option<u64>,
     at: Instant,
@@ -87,6 +89,11 @@ impl Listings {
         self.neighbour.lock().as_ref()?.why_shared()
     }
 
+    /// The cluster whose rules and deletions this one lacks, although it serves its blocks.
+    pub(in crate::blocks) fn unrestored_cluster(&self) -> Option<String> {
+        self.neighbour.lock().as_ref().filter(|it| it.needs_restore)?.cluster.clone()
+    }
+
     /// Repeats the search for a neighbour after a claim, and often while there is one.
     pub(super) async fn watch_neighbour(&self, interval: Duration) -> Result<(), StorageError> {
         let claim = self.cluster.state().settings.bucket_claim;
@@ -118,7 +125,11 @@ impl Listings {
             }
         }
         let cluster = markers.neighbour().map(str::to_owned);
-        Ok((markers, Neighbour { cluster, claim, at: Instant::now() }))
+        let needs_restore = match markers.predecessor() {
+            Some(other) => self.backups.has_rules_or_deletions(other).await?,
+            None => false,
+        };
+        Ok((markers, Neighbour { cluster, needs_restore, claim, at: Instant::now() }))
     }
 
     /// Whether this is the id of this cluster, now or before its last recovery.

@@ -12,7 +12,7 @@ use storage::chunk::{
 use storage::series::ENCODING_XOR;
 use storage::{Chunk, ChunkView};
 
-use super::{Export, ExportedSeries};
+use super::{Export, ExportedSeries, level};
 use crate::read::samples::{Replica, Wanted, read_copies};
 use crate::read::sources::TimeRange;
 use crate::read::{Notice, ReadError};
@@ -39,6 +39,7 @@ impl ExportedSeries<'_> {
         let replicas = self.export.merged.replicas(self.entry.index);
         if let ([only], false) = (replicas.as_slice(), self.entry.is_delta)
             && !self.export.merged.is_changing(self.entry.index)
+            && !self.needs_leveling(only)?
             && let Some(chunks) = self.chunks_of(only, form)?
         {
             if chunks.iter().any(has_downsampled_histograms) {
@@ -60,6 +61,15 @@ impl ExportedSeries<'_> {
         let has_only_means = self.export.mixes_aggregates && coarsest_ms > 0;
         self.export.slot.note(has_only_means.then_some(Notice::OnlyMeans));
         Ok(encode(&samples))
+    }
+
+    fn needs_leveling(self, replica: &Replica<'_>) -> Result<bool, ReadError> {
+        let Export { wanted, slot, .. } = self.export;
+        let mut samples = Columns::default();
+        if self.export.is_for_rates() && !replica.raw.is_empty() {
+            read_copies(replica.raw.iter().copied(), wanted.times, slot, &mut samples)?;
+        }
+        Ok(level(&mut samples.values))
     }
 
     /// Only decoding shows the notices of stored chunks. A counter has those of the sum too.

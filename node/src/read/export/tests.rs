@@ -102,6 +102,33 @@ fn deltas_become_a_total_that_begins_with_the_request() {
     assert_eq!(lines(replica, request(2, 9)), ["t=a [1.0, 3.0, NaN, 7.0]"]);
 }
 
+fn for_rates(start_s: i64, end_s: i64) -> ExportRequest {
+    ExportRequest { aggregate: Aggregate::Counter, ..request(start_s * 1000, end_s * 1000) }
+}
+
+#[test]
+fn a_reader_of_rates_gets_samples_around_sparse_deltas() {
+    for (deltas_s, end_s, expected) in [
+        (&[20, 80, 140, 200][..], 240, "[1.0, 2.0, 3.0, 4.0]"),
+        (&[20], 60, "[0.0, 1.0, 1.0, 1.0]"),
+        (&[20, 25], 60, "[0.0, 1.0, 2.0, 2.0, 2.0]"),
+        (&[15, 115], 120, "[0.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 1.0, 2.0]"),
+    ] {
+        let mut replica = FakeReplica::default();
+        add(&mut replica, "a", &[DELTAS], &Vec::from_iter(deltas_s.iter().map(|s| (s * 1000, 1.))));
+        assert_eq!(lines(replica, for_rates(0, end_s)), [format!("t=a {expected}")]);
+    }
+}
+
+#[test]
+fn a_reader_of_rates_gets_no_drop_that_rounding_has_caused() {
+    let mut replica = FakeReplica::default();
+    add(&mut replica, "a", &[], &[(1, 1.0000000000004), (2, f64::NAN), (3, 1.0), (4, 0.5)]);
+    let leveled = "t=a [1.0000000000004, NaN, 1.0000000000004, 0.5]";
+    assert_eq!(lines(replica.clone(), for_rates(0, 9)), [leveled]);
+    assert_eq!(lines(replica, request(0, 9)), ["t=a [1.0000000000004, NaN, 1.0, 0.5]"]);
+}
+
 #[test]
 fn deltas_keep_their_mark_beside_a_cumulative_series_with_the_same_labels() {
     let mut replica = FakeReplica::default();
@@ -120,7 +147,7 @@ fn the_total_of_histograms_is_a_counter() {
         let delta = FloatHistogram { counter_reset_hint, count: 2.0, positive, ..<_>::default() };
         deltas.push_histogram(i64::from(index), Arc::new(delta));
     }
-    let totals = totals::running_totals(&deltas, &QuerySlot::default()).unwrap();
+    let totals = totals::running_totals(&deltas, None, &QuerySlot::default()).unwrap();
     let total = totals.histograms.get(1).unwrap();
     assert_eq!((total.count, total.counter_reset_hint), (4.0, CounterResetHint::Unknown));
     assert_eq!(Vec::from_iter(total.positive.iter()), [(1, 2.0), (2, 2.0)]);
@@ -216,6 +243,25 @@ proptest! {
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
+
+    #[test]
+    fn padding_keeps_the_order_the_times_and_each_increase(
+        times_ms in prop::collection::btree_set(0_i64..3_600_000, 1..12),
+        is_endless: bool,
+    ) {
+        let mut deltas = Columns::default();
+        times_ms.iter().for_each(|time_ms| deltas.push(*time_ms, 1.0));
+        let times = match is_endless {
+            true => TimeRange::ALWAYS,
+            false => TimeRange { start_ms: 0, end_ms: 3_600_000 },
+        };
+        let totals = totals::running_totals(&deltas, Some(times), &QuerySlot::default()).unwrap();
+        prop_assert!(totals.timestamps.is_sorted_by(|a, b| a < b));
+        for (time_ms, total) in totals.timestamps.iter().zip(&totals.values) {
+            prop_assert!((times.start_ms..=times.end_ms).contains(time_ms));
+            prop_assert_eq!(*total, times_ms.range(..=time_ms).count() as f64);
+        }
+    }
 
     #[test]
     fn chunks_have_the_samples_of_the_engine_once_and_in_order(

@@ -6,29 +6,107 @@ use proto::FloatHistogram;
 use proto::histogram::CounterResetHint;
 use query::Columns;
 
+use crate::read::sources::TimeRange;
 use crate::read::{QuerySlot, ReadError};
 
+/// Senders export every minute by default, so deltas that are further apart are sparse.
+const SPARSE_MS: i64 = 90_000;
+/// The total is repeated as often as a scrape would find it.
+const PADDING_STEP_MS: i64 = 15_000;
+/// Repeats on each side of a delta. With these, extrapolation adds only a few percent.
+const PADDING_STEPS: i64 = 20;
+
 /// The sum of all deltas up to each one. NaN and stale markers stay, and add nothing.
-pub(super) fn running_totals(deltas: &Columns, slot: &QuerySlot) -> Result<Columns, ReadError> {
+///
+/// A rate needs a sample before each increase. So within the `padded` times, the total is repeated
+/// around sparse deltas, and begins at zero.
+pub(super) fn running_totals(
+    deltas: &Columns,
+    padded: Option<TimeRange>,
+    slot: &QuerySlot,
+) -> Result<Columns, ReadError> {
     let mut totals = Columns::default();
     let mut float_total = 0.0;
-    let mut histogram_total = None;
+    let mut histogram_total: Option<Arc<FloatHistogram>> = None;
+    let gaps = padded.map(|times| Gaps { deltas, times });
     for (at, (time_ms, value)) in deltas.timestamps.iter().zip(&deltas.values).enumerate() {
+        let before = gaps.iter().flat_map(|gaps| gaps.padding_before(at));
+        let after = gaps.iter().flat_map(|gaps| gaps.padding_after(at));
         if let Some(delta) = deltas.histograms.get(at) {
+            let earlier = histogram_total.clone().unwrap_or_else(|| Arc::new(zero_like(delta)));
+            before.for_each(|time_ms| totals.push_histogram(time_ms, earlier.clone()));
             let total = Arc::new(added(histogram_total.as_deref(), delta));
             totals.push_histogram(*time_ms, total.clone());
+            after.for_each(|time_ms| totals.push_histogram(time_ms, total.clone()));
             histogram_total = Some(total);
-            // A total may have far more buckets than any of its deltas.
-            slot.hold_decoded(totals.samples())?;
-            slot.check()?;
         } else if value.is_nan() {
             totals.push(*time_ms, *value);
         } else {
+            before.for_each(|time_ms| totals.push(time_ms, float_total));
             float_total += value;
             totals.push(*time_ms, float_total);
+            after.for_each(|time_ms| totals.push(time_ms, float_total));
+        }
+        // A total may have far more buckets than any of its deltas, and padding far more samples.
+        if histogram_total.is_some() || totals.len() > at + 1 {
+            slot.hold_decoded(totals.samples())?;
+            slot.check()?;
         }
     }
     Ok(totals)
+}
+
+/// The times without a delta. Each has the number of the delta that ends it.
+struct Gaps<'d> {
+    deltas: &'d Columns,
+    times: TimeRange,
+}
+
+impl Gaps<'_> {
+    /// The times of the deltas around a gap, or the first ones outside the request.
+    fn borders_ms(&self, gap: usize) -> [i64; 2] {
+        let all = &self.deltas.timestamps;
+        [
+            gap.checked_sub(1).map_or(self.times.start_ms.saturating_sub(1), |at| all[at]),
+            all.get(gap).copied().unwrap_or(self.times.end_ms.saturating_add(1)),
+        ]
+    }
+
+    fn length_ms(&self, gap: usize) -> i64 {
+        let [from_ms, to_ms] = self.borders_ms(gap);
+        to_ms.saturating_sub(from_ms)
+    }
+
+    /// The distance of the repeats on one side of a delta, and their number.
+    fn padding(&self, at: usize, gap: usize) -> (i64, i64) {
+        let resolution_ms = self.deltas.resolution_ms(at);
+        let request_ms = self.times.end_ms.saturating_sub(self.times.start_ms);
+        let sparse_ms = SPARSE_MS.min(request_ms / 2).max(2 * resolution_ms);
+        // Without the zero, the first delta of a burst would not count.
+        let mut around = if gap == 0 { 0..=self.deltas.len() } else { at..=at + 1 };
+        let is_sparse = around.any(|gap| self.length_ms(gap) > sparse_ms);
+        let step_ms = PADDING_STEP_MS.max(resolution_ms);
+        // The two deltas around a gap each pad their half of it.
+        let sharers = if gap == 0 || gap == self.deltas.len() { 1 } else { 2 };
+        let room = (self.length_ms(gap) - 1) / sharers / step_ms;
+        (step_ms, if is_sparse { room.min(PADDING_STEPS) } else { 0 })
+    }
+
+    fn padding_before(&self, at: usize) -> impl Iterator<Item = i64> {
+        let (step_ms, count) = self.padding(at, at);
+        (1..=count).rev().map(move |steps| self.deltas.timestamps[at] - steps * step_ms)
+    }
+
+    fn padding_after(&self, at: usize) -> impl Iterator<Item = i64> {
+        let (step_ms, count) = self.padding(at, at + 1);
+        (1..=count).map(move |steps| self.deltas.timestamps[at] + steps * step_ms)
+    }
+}
+
+fn zero_like(delta: &FloatHistogram) -> FloatHistogram {
+    let mut zero = added(None, delta);
+    zero.scale(0.0);
+    zero
 }
 
 /// Custom and exponential buckets cannot be added. The total then begins anew, as after a restart.

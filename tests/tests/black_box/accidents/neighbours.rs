@@ -58,3 +58,24 @@ fn beside_another_single_node_compaction_and_deletions_wait_for_a_claim() {
     wait_blocks(&first.bucket(), 0);
     assert_flagged(&first.nodes[0], "bucket claim");
 }
+
+#[test]
+fn a_single_node_on_a_new_disk_warns_until_the_deletions_are_restored() {
+    let mut lost = plan(1).flag("--web.enable-admin-api").make();
+    let node = &mut lost.nodes[0];
+    drop_flags(node, "--objstore.shared-directory");
+    node.start();
+    node.wait_ready();
+    write_aged(node, OLD_MS);
+    node.ask_json(&["series", "delete", "--tenant=default-tenant", "--yes", "m{n='0'}"]);
+    let id = node.ask_json(&["snapshot"])["cluster"].as_str().unwrap().to_owned();
+    node.kill();
+
+    let mut new = trial_node(&lost);
+    new.wait_ready();
+    let node = &new.nodes[0];
+    assert_flagged(node, &format!("granary cluster restore {id}"));
+    run(node, &["cluster", "restore", &id, "--force"]);
+    run(node, &["ring", "accept-loss", "default"]);
+    assert_samples(node, SERIES - 1);
+}

@@ -52,3 +52,37 @@ fn a_result_without_an_info_equals_that_of_the_raw_samples() {
     let answer = graph(global, "us", "auto", true);
     assert!(answer.infos.concat().contains("has sent downsampled data"), "{answer:?}");
 }
+
+#[test]
+fn series_that_differ_only_in_a_label_of_the_migration_get_a_warning() {
+    let Some((cluster, _)) = adopt_thanos_bucket(ClusterPlan::of(1)) else { return };
+    let ask = |selector: &str| {
+        let form = [("query", selector.to_owned()), ("time", seconds(20_705 * DAY_MS))];
+        query::ask(cluster.nodes[0].at.http, "/api/v1/query", &form, &[]).unwrap()
+    };
+    let old = ask("node_load1{prometheus='eu'}").complete().unwrap().series().remove(0).labels;
+    let kept = old.iter().filter(|(name, _)| name.as_str() == "job" || name.as_str() == "instance");
+    let kept = String::from_iter(kept.map(|(name, value)| format!(",{name}={value:?}")));
+    let time = seconds(20_705 * DAY_MS);
+    let text = format!(
+        "node_load1{{{}}} 1 {time}\nr{{tenant_id=\"infra\"}} 1 {time}\nr 1 {time}\n\
+         s{{tenant_id=\"a\"}} 1 {time}\ns 1 {time}\n# EOF\n",
+        &kept[1..]
+    );
+    let file = cluster.folder().join("new.om");
+    std::fs::write(&file, text).unwrap();
+    crate::import::import(cluster.folder(), &file, &["--tenant=infra"]).unwrap();
+    for (selector, remedy) in
+        [("node_load1{prometheus=~'eu|'}", "add prometheus to"), ("r", "adopt its blocks")]
+    {
+        wait_for(remedy, LIMIT, || {
+            let answer = ask(selector);
+            if answer.warnings.concat().contains(remedy) {
+                Ok(())
+            } else {
+                Err(format!("{answer:?}"))
+            }
+        });
+    }
+    assert_eq!(ask("s").complete().unwrap().series().len(), 2);
+}
