@@ -30,14 +30,14 @@ class Programs:
                    "-search.latencyOffset=0s", "-search.maxQueryDuration=600s", *flags]
         return Server(command, data, port, f"http://127.0.0.1:{port}/api/v1/write")
 
-    def start_prometheus(self, directory: Path) -> Server:
+    def start_prometheus(self, directory: Path, *flags: str) -> Server:
         port = PORT + 51
         data = directory / "prometheus"
         config = directory / "prometheus.yml"
         config.write_text("global: {}", encoding="utf-8")
         command = [self.prometheus, f"--config.file={config}", f"--storage.tsdb.path={data}",
                    "--storage.tsdb.retention.time=20d", f"--web.listen-address=127.0.0.1:{port}",
-                   "--web.enable-remote-write-receiver", "--web.enable-otlp-receiver"]
+                   "--web.enable-remote-write-receiver", *flags]
         return Server(command, data, port, f"http://127.0.0.1:{port}/api/v1/write")
 
     def start_component(self, directory: Path, name: str, port: int, *flags: str) -> Server:

@@ -108,7 +108,7 @@ def device(directory: Path, _: Programs, table: Table) -> None:
 def protocols(directory: Path, programs: Programs, table: Table) -> None:
     """2.6 million samples in each protocol."""
     def prometheus(at: Path) -> list[Server]:
-        return [programs.start_prometheus(at)]
+        return [programs.start_prometheus(at, "--web.enable-otlp-receiver")]
 
     def run(start: Start, *flags: str) -> Callable[[], float]:
         return lambda: cpu_per_million(directory, start, "--series=20000", "--interval-ms=30000", *flags)
