@@ -114,7 +114,8 @@ impl RunningQuery<'_> {
         let rules = self.fanout.rules();
         let workers = self.parts.workers;
         let slot = self.slot().clone();
-        slot.note(self.fanout.notices_of(&parts).iter().cloned());
+        slot.note(self.fanout.replica_notices(&parts));
+        self.fanout.note_unrestored();
         let written = self.compute(move || {
             let ExportRequest { times, aggregate, hides_tenant, keeps_deltas, .. } = request;
             let coarser = resolution_notice(&parts, resolution_max_ms).filter(Notice::is_coarser);

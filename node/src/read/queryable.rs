@@ -67,11 +67,10 @@ impl Fanout {
         }
     }
 
-    /// What is in doubt about these series before they are merged.
-    pub(super) fn notices_of(&self, parts: &[PackedSeries]) -> Notices {
+    /// This holds for any read, also for one that finds nothing.
+    pub(super) fn note_unrestored(&self) {
         let former = self.sources.bucket.as_ref().and_then(|bucket| bucket.unrestored_cluster());
-        let not_restored = former.map(|cluster| Notice::NotRestored { cluster });
-        self.replica_notices(parts).into_iter().chain(not_restored).collect()
+        self.slot.note(former.map(|cluster| Notice::NotRestored { cluster }));
     }
 
     /// The selected series of all sources, with their deleted samples and not merged yet.
@@ -246,7 +245,8 @@ impl Fanout {
         if let Some(sharded) = &self.slot.sharded {
             sharded.check_labels(&parts, &rules)?;
         }
-        let mut notices = self.notices_of(&parts);
+        self.note_unrestored();
+        let mut notices = Notices::from_iter(self.replica_notices(&parts));
         if let Some(notice) = resolution_notice(&parts, resolution_max_ms) {
             if request.resolution_max_ms == 0 {
                 notices.add(Notice::NeedsRaw);

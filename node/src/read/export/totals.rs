@@ -1,5 +1,6 @@
 //! Makes a counter of deltas.
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use proto::FloatHistogram;
@@ -77,29 +78,41 @@ impl Gaps<'_> {
         to_ms.saturating_sub(from_ms)
     }
 
-    /// The distance of the repeats on one side of a delta, and their number.
-    fn padding(&self, at: usize, gap: usize) -> (i64, i64) {
-        let resolution_ms = self.deltas.resolution_ms(at);
-        let request_ms = self.times.end_ms.saturating_sub(self.times.start_ms);
-        let sparse_ms = SPARSE_MS.min(request_ms / 2).max(2 * resolution_ms);
-        // Without the zero, the first delta of a burst would not count.
-        let mut around = if gap == 0 { 0..=self.deltas.len() } else { at..=at + 1 };
-        let is_sparse = around.any(|gap| self.length_ms(gap) > sparse_ms);
-        let step_ms = PADDING_STEP_MS.max(resolution_ms);
-        // The two deltas around a gap each pad their half of it.
-        let sharers = if gap == 0 || gap == self.deltas.len() { 1 } else { 2 };
-        let room = (self.length_ms(gap) - 1) / sharers / step_ms;
-        (step_ms, if is_sparse { room.min(PADDING_STEPS) } else { 0 })
+    fn step_ms(&self, at: usize) -> i64 {
+        PADDING_STEP_MS.max(self.deltas.resolution_ms(at))
+    }
+
+    /// Whether one of these gaps makes a delta sparse. A single one gives no rate without padding.
+    fn is_sparse(&self, at: usize, mut gaps: RangeInclusive<usize>) -> bool {
+        let sparse_ms = SPARSE_MS.max(2 * self.deltas.resolution_ms(at));
+        self.deltas.len() == 1 || gaps.any(|gap| self.length_ms(gap) > sparse_ms)
+    }
+
+    /// The number of repeats on one side of a delta.
+    fn repeats(&self, at: usize, gap: usize) -> i64 {
+        let length_ms = self.length_ms(gap);
+        let step_ms = self.step_ms(at);
+        let (is_sparse, room) = if gap == 0 {
+            // Without a zero, the first delta would not count. It may stand at the very start.
+            let steps = length_ms.saturating_add(step_ms - 2) / step_ms;
+            (self.is_sparse(at, 0..=self.deltas.len()), steps)
+        } else {
+            // The two deltas around a gap each pad their half of it.
+            let sharers = if gap == self.deltas.len() { 1 } else { 2 };
+            (self.is_sparse(at, at..=at + 1), (length_ms - 1) / sharers / step_ms)
+        };
+        if is_sparse { room.min(PADDING_STEPS) } else { 0 }
     }
 
     fn padding_before(&self, at: usize) -> impl Iterator<Item = i64> {
-        let (step_ms, count) = self.padding(at, at);
-        (1..=count).rev().map(move |steps| self.deltas.timestamps[at] - steps * step_ms)
+        let each = (1..=self.repeats(at, at)).rev();
+        each.map(move |steps| self.deltas.timestamps[at] - steps * self.step_ms(at))
+            .map(|time_ms| time_ms.max(self.times.start_ms))
     }
 
     fn padding_after(&self, at: usize) -> impl Iterator<Item = i64> {
-        let (step_ms, count) = self.padding(at, at + 1);
-        (1..=count).map(move |steps| self.deltas.timestamps[at] + steps * step_ms)
+        let each = 1..=self.repeats(at, at + 1);
+        each.map(move |steps| self.deltas.timestamps[at] + steps * self.step_ms(at))
     }
 }
 

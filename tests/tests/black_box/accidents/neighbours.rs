@@ -75,6 +75,8 @@ fn a_single_node_on_a_new_disk_warns_until_the_deletions_are_restored() {
     new.wait_ready();
     let node = &new.nodes[0];
     assert_flagged(node, &format!("granary cluster restore {id}"));
+    let empty = query::instant(node.at.http, "recorded", None).unwrap();
+    assert!(empty.warnings.concat().contains(&id), "{empty:?}");
     run(node, &["cluster", "restore", &id, "--force"]);
     run(node, &["ring", "accept-loss", "default"]);
     assert_samples(node, SERIES - 1);
