@@ -302,12 +302,13 @@ fn reads_survive_a_restart_but_not_their_tenant_or_damage() {
     stop(&mut cluster.nodes[0]);
     start(&mut cluster);
     let node = &mut cluster.nodes[0];
-    let unused = usage(node, &["--unused"]);
+    // The group adds a metric of its own at its first evaluation, which may have passed by now.
+    let written = "{team!=''}";
+    let unused = usage(node, &["--unused", written]);
     assert_eq!(column(&unused, "value"), json!(["exploding", "constant", "noisy"]));
     assert_eq!(column(&unused, "tenant"), json!(["a", "gone", "gone"]));
     assert_eq!(unused["reads_since_ms"], before["reads_since_ms"]);
-    // The rule's metric stays in use, once the restarted node has loaded the rule.
-    usage_once(node, &["--unused=1ms"], |report| report["rows_matched"] == 5);
+    assert_eq!(usage(node, &["--unused=1ms", written])["rows_matched"], 5);
     let warnings = node.ask_json(&["usage", "--unused=30d"])["warnings"].to_string();
     assert!(warnings.contains("may have been read before"), "{warnings}");
 
