@@ -11,9 +11,12 @@ use crate::machine;
 /// With this in the environment a missing part fails the test instead of skipping it.
 pub const REQUIRE_PARTS: &str = "CI_REQUIRE_PARTS";
 
-/// The `granary` binary that was built with these tests.
+/// The `granary` binary that `TESTED_GRANARY` names, or the one that was built with these tests.
 pub fn granary() -> PathBuf {
     machine::share();
+    if let Some(named) = std::env::var_os("TESTED_GRANARY") {
+        return repository().join(named);
+    }
     let test = std::env::current_exe().expect("a test knows its own file");
     // <target>/<profile>/deps/<test>
     let profile = test.parent().and_then(Path::parent).expect("cargo puts tests in deps/");
