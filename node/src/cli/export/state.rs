@@ -183,6 +183,8 @@ impl StateFile {
     }
 
     pub(super) fn load(&self, request: &[String]) -> Result<Option<State>, CliError> {
+        // All URLs share a tenant's default state file.
+        const ELSEWHERE: &str = "export to another path, or to a URL with another --state-file";
         let Some((path, _)) = &self.0 else { return Ok(None) };
         let why = match fs::read(path).map(|bytes| serde_json::from_slice::<State>(&bytes)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
@@ -192,13 +194,12 @@ impl StateFile {
             Ok(Ok(state)) if state.totals.samples == 0 => return Ok(Some(state)),
             // A daily job must not take the first day's export for its own.
             Ok(Ok(state)) if state.is_finished && state.request == request => format!(
-                "an export up to {} has finished already: choose another target or --state-file",
+                "an export up to {} has finished already: {ELSEWHERE}",
                 date(state.times.end)
             ),
             Ok(Ok(state)) if state.request == request => return Ok(Some(state)),
             Ok(Ok(state)) => format!(
-                "it belongs to an export with {}: repeat those, or choose another target or \
-                 --state-file",
+                "it belongs to an export with {}: repeat those, or {ELSEWHERE}",
                 state.request.join(" ")
             ),
         };
