@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::cardinality::Cardinality;
 use super::label_sets::LabelSets;
 use super::names::{Families, Found, Selectors};
-use super::notices::Notices;
+use super::notices::{Effect, Notices};
 use super::sources::TimeRange;
 use super::workspace::{QuerySpace, Settings};
 use super::{Fanout, QueryParts, QuerySlot, ReadError, distributed};
@@ -157,6 +157,13 @@ impl RunningQuery<'_> {
             encode(result)
         };
         self.read(distributed::run(plan, &space, finish)).await
+    }
+
+    /// The warnings for a list of series or labels, whatever it finds.
+    pub(crate) fn lookup_warnings(&self) -> Vec<String> {
+        self.fanout.note_unrestored();
+        let notices = self.slot().notices();
+        notices.with(Effect::Warn, self.fanout.reader()).map(ToString::to_string).collect()
     }
 
     /// The labels of the series that match any selector.

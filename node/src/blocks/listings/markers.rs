@@ -3,6 +3,7 @@
 //! A takeover deletes the markers of other clusters, but that may fail, and a replica of the bucket
 //! keeps them. So the highest number owns the bucket. Only a takeover raises it.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use storage::bucket::{FoundMarker, Marker};
@@ -58,18 +59,20 @@ impl Markers {
         is_excluded.then_some(&last.cluster)
     }
 
-    /// Another cluster that uses the bucket as its private directory.
-    pub(super) fn neighbour(&self) -> Option<&str> {
+    /// The other clusters that use the bucket as their private directory.
+    pub(super) fn neighbours(&self) -> impl Iterator<Item = &str> {
         let own = self.own.iter().map(|own| own.takeover).max().unwrap_or(0);
-        let mut private = self.others.iter().filter(|found| found.marker == Marker::Private);
-        private.find(|found| found.takeover >= own).map(|found| found.cluster.as_str())
+        let private = self.others.iter().filter(|found| found.marker == Marker::Private);
+        private.filter(move |found| found.takeover >= own).map(|found| found.cluster.as_str())
     }
 
-    /// The neighbour, unless it has written a heartbeat since this cluster marked the bucket.
-    pub(super) fn predecessor(&self) -> Option<&str> {
-        let neighbour = self.neighbour()?;
-        let last_ms = self.heartbeats_ms.get(neighbour)?;
-        self.own.iter().all(|own| *last_ms < own.written_ms).then_some(neighbour)
+    /// The neighbours without a heartbeat since this cluster marked the bucket, the newest first.
+    pub(super) fn predecessors(&self) -> Vec<&str> {
+        let has_stopped = |last_ms: &i64| self.own.iter().all(|own| *last_ms < own.written_ms);
+        let stopped = |cluster: &&str| self.heartbeats_ms.get(*cluster).is_some_and(has_stopped);
+        let mut found = Vec::from_iter(self.neighbours().filter(stopped));
+        found.sort_by_key(|cluster| Reverse(self.heartbeats_ms.get(*cluster)));
+        found
     }
 
     /// Refuses to take the bucket from a cluster that the operator has not named.
@@ -129,11 +132,18 @@ mod tests {
         ] {
             let markers = markers(text);
             assert_eq!(
-                [markers.excluded_by(marker, NOW_MS), markers.neighbour()],
+                [markers.excluded_by(marker, NOW_MS), markers.neighbours().next()],
                 expected,
                 "{text}"
             );
         }
+    }
+
+    #[test]
+    fn all_neighbours_that_stopped_earlier_are_predecessors() {
+        let mut markers = markers("aP0 bP0 lP0 xP0");
+        markers.own[0].written_ms = NOW_MS - 1;
+        assert_eq!(markers.predecessors(), ["b", "a"]);
     }
 
     #[test]

@@ -124,11 +124,15 @@ impl Listings {
                     .extend(heartbeat.map(|it| (found.cluster.clone(), it.time_ms)));
             }
         }
-        let cluster = markers.neighbour().map(str::to_owned);
-        let needs_restore = match markers.predecessor() {
-            Some(other) => self.backups.has_rules_or_deletions(other).await?,
-            None => false,
-        };
+        let mut unrestored = None;
+        for other in markers.predecessors() {
+            if self.backups.has_rules_or_deletions(other).await? {
+                unrestored = Some(other);
+                break;
+            }
+        }
+        let needs_restore = unrestored.is_some();
+        let cluster = unrestored.or_else(|| markers.neighbours().next()).map(str::to_owned);
         Ok((markers, Neighbour { cluster, needs_restore, claim, at: Instant::now() }))
     }
 

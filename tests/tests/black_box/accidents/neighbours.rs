@@ -70,13 +70,21 @@ fn a_single_node_on_a_new_disk_warns_until_the_deletions_are_restored() {
     node.ask_json(&["series", "delete", "--tenant=default-tenant", "--yes", "m{n='0'}"]);
     let id = node.ask_json(&["snapshot"])["cluster"].as_str().unwrap().to_owned();
     node.kill();
+    // As a container without a volume, which restarts twice.
+    let mut between = trial_node(&lost);
+    between.wait_ready();
+    between.nodes[0].ask_json(&["snapshot"]);
+    between.nodes[0].kill();
 
     let mut new = trial_node(&lost);
     new.wait_ready();
     let node = &new.nodes[0];
     assert_flagged(node, &format!("granary cluster restore {id}"));
-    let empty = query::instant(node.at.http, "recorded", None).unwrap();
-    assert!(empty.warnings.concat().contains(&id), "{empty:?}");
+    let form = [("query", "recorded".to_owned()), ("match[]", "m".to_owned())];
+    for path in ["query", "series", "labels", "label/n/values"] {
+        let found = query::ask_by_get(node.at.http, &format!("/api/v1/{path}"), &form, &[]);
+        assert!(found.as_ref().unwrap().warnings.concat().contains(&id), "{path}: {found:?}");
+    }
     run(node, &["cluster", "restore", &id, "--force"]);
     run(node, &["ring", "accept-loss", "default"]);
     assert_samples(node, SERIES - 1);
