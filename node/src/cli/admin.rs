@@ -272,7 +272,8 @@ impl Question {
             }
             Err(_) => CliError::Failed(format!(
                 "{node} answered with status {status} to {}; is --node the HTTP address \
-                 (--http-address) of a granary node? If so, its release may be too old for this",
+                 (--http-address) of a granary node, with its route prefix if it has one? If so, \
+                 its release may be too old for this",
                 self.node.path()
             )),
         }
