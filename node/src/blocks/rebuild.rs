@@ -218,7 +218,14 @@ impl<'a> Rebuild<'a> {
         })?;
         let (markers, _) = self.listings.markers().await?;
         markers.check_takeover(Some(from)).map_err(StorageError::Invalid)?;
-        let mut missing = Vec::new();
+        // A takeover removes the markers of all clusters, and so ends the warning about these.
+        let others = self.listings.unrestored(&markers).await?.into_iter().filter(|it| *it != from);
+        let mut missing = Vec::from_iter(others.map(|other| {
+            format!(
+                "the rules and deletions of cluster {other}, which used this directory too: run \
+                 `granary cluster restore {other}` next"
+            )
+        }));
         let earlier = self.stand_in_for(from, &markers).await?;
         missing.extend(earlier.iter().map(|earlier| {
             format!(

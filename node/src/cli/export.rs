@@ -52,7 +52,7 @@ pub(super) fn command() -> Command {
         switch(Arg::new("keep-replicas").long("keep-replicas"))
             .help("Export each server of an HA pair with its replica label"),
         switch(Arg::new("allow-incomplete").long("allow-incomplete"))
-            .help("Go on if nodes or blocks are missing"),
+            .help("Go on if nodes or blocks are missing, or a restore is due"),
         switch(Arg::new("allow-downsampled").long("allow-downsampled"))
             .help("Export the mean of each window where raw samples are gone"),
         switch(Arg::new("drop-stale-markers").long("drop-stale-markers"))

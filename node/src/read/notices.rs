@@ -218,7 +218,7 @@ impl fmt::Display for Notice {
                 f,
                 "the result may have deleted or uncorrected samples, or lack those of rules: the \
                  cluster {cluster} has left deletions or rules in the bucket. Run `granary cluster \
-                 restore {cluster}`"
+                 restore {cluster}`, or `granary bucket claim {cluster}` to give up its rules"
             ),
         }
     }

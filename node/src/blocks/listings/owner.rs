@@ -124,16 +124,24 @@ impl Listings {
                     .extend(heartbeat.map(|it| (found.cluster.clone(), it.time_ms)));
             }
         }
-        let mut unrestored = None;
-        for other in markers.predecessors() {
-            if self.backups.has_rules_or_deletions(other).await? {
-                unrestored = Some(other);
-                break;
-            }
-        }
+        let unrestored = self.unrestored(&markers).await?.first().copied();
         let needs_restore = unrestored.is_some();
         let cluster = unrestored.or_else(|| markers.neighbours().next()).map(str::to_owned);
         Ok((markers, Neighbour { cluster, needs_restore, claim, at: Instant::now() }))
+    }
+
+    /// The predecessors that have left rules or deletions, the newest first.
+    pub(in crate::blocks) async fn unrestored<'m>(
+        &self,
+        markers: &'m Markers,
+    ) -> Result<Vec<&'m str>, StorageError> {
+        let mut found = Vec::new();
+        for other in markers.predecessors() {
+            if self.backups.has_rules_or_deletions(other).await? {
+                found.push(other);
+            }
+        }
+        Ok(found)
     }
 
     /// Whether this is the id of this cluster, now or before its last recovery.

@@ -129,6 +129,9 @@ impl<'a> Source<'a> {
             Caveat::Incomplete if self.arguments.get_flag("allow-incomplete") => {
                 Ok("the export may be incomplete, because nodes or blocks were missing")
             }
+            Caveat::NotRestored if self.arguments.get_flag("allow-incomplete") => {
+                Ok("the export ignores the deletions and corrections of an earlier cluster")
+            }
             Caveat::Downsampled if self.arguments.get_flag("allow-downsampled") => {
                 Ok("some times have only the mean of each downsampled window")
             }
@@ -139,6 +142,7 @@ impl<'a> Source<'a> {
                     .to_owned(),
             )),
             Caveat::ShardsMerged => Err(Miss::Final(format!("{text}. See --keep-replicas"))),
+            Caveat::NotRestored => Err(Miss::Final(format!("{text}. See --allow-incomplete"))),
         }
     }
 

@@ -59,8 +59,8 @@ fn beside_another_single_node_compaction_and_deletions_wait_for_a_claim() {
     assert_flagged(&first.nodes[0], "bucket claim");
 }
 
-#[test]
-fn a_single_node_on_a_new_disk_warns_until_the_deletions_are_restored() {
+/// Also returns the id of its cluster.
+fn lost_node_with_a_deletion() -> (Cluster, String) {
     let mut lost = plan(1).flag("--web.enable-admin-api").make();
     let node = &mut lost.nodes[0];
     drop_flags(node, "--objstore.shared-directory");
@@ -68,13 +68,23 @@ fn a_single_node_on_a_new_disk_warns_until_the_deletions_are_restored() {
     node.wait_ready();
     write_aged(node, OLD_MS);
     node.ask_json(&["series", "delete", "--tenant=default-tenant", "--yes", "m{n='0'}"]);
+    let id = back_up_and_kill(node);
+    (lost, id)
+}
+
+fn back_up_and_kill(node: &mut Node) -> String {
     let id = node.ask_json(&["snapshot"])["cluster"].as_str().unwrap().to_owned();
     node.kill();
+    id
+}
+
+#[test]
+fn a_single_node_on_a_new_disk_warns_until_the_deletions_are_restored() {
+    let (lost, id) = lost_node_with_a_deletion();
     // As a container without a volume, which restarts twice.
     let mut between = trial_node(&lost);
     between.wait_ready();
-    between.nodes[0].ask_json(&["snapshot"]);
-    between.nodes[0].kill();
+    back_up_and_kill(&mut between.nodes[0]);
 
     let mut new = trial_node(&lost);
     new.wait_ready();
@@ -85,7 +95,33 @@ fn a_single_node_on_a_new_disk_warns_until_the_deletions_are_restored() {
         let found = query::ask_by_get(node.at.http, &format!("/api/v1/{path}"), &form, &[]);
         assert!(found.as_ref().unwrap().warnings.concat().contains(&id), "{path}: {found:?}");
     }
+    let export = ["export", "--tenant=default-tenant", "--format=openmetrics", "-"];
+    let refused = node.ask(&export);
+    assert!(!refused.status.success() && refused.stdout.is_empty(), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains(&id), "{refused:?}");
+    let allowed = node.ask(&[&export[..], &["--allow-incomplete"]].concat());
+    assert!(allowed.status.success(), "{allowed:?}");
+    assert!(String::from_utf8_lossy(&allowed.stderr).contains("an earlier cluster"));
+
     run(node, &["cluster", "restore", &id, "--force"]);
+    run(node, &["ring", "accept-loss", "default"]);
+    assert_samples(node, SERIES - 1);
+}
+
+#[test]
+fn the_restore_of_one_lost_node_names_another_that_has_left_deletions() {
+    let (lost, first) = lost_node_with_a_deletion();
+    let mut between = trial_node(&lost);
+    between.wait_ready();
+    let second = back_up_and_kill(&mut between.nodes[0]);
+
+    let mut new = trial_node(&lost);
+    new.wait_ready();
+    let node = &new.nodes[0];
+    let report = run(node, &["cluster", "restore", &second, "--force"]);
+    assert!(report.contains(&format!("`granary cluster restore {first}` next")), "{report}");
+    let report = run(node, &["cluster", "restore", &first, "--force"]);
+    assert!(!report.contains("` next"), "{report}");
     run(node, &["ring", "accept-loss", "default"]);
     assert_samples(node, SERIES - 1);
 }

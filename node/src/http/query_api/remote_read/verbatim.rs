@@ -17,6 +17,7 @@ pub(crate) enum Caveat {
     Incomplete,
     Downsampled,
     ShardsMerged,
+    NotRestored,
 }
 
 /// A series that matches several selectors must appear once.
@@ -34,6 +35,7 @@ pub(super) fn caveats<'n>(notices: impl Iterator<Item = &'n Notice>) -> Vec<Head
     for notice in notices {
         let caveat = match notice {
             Notice::ShardsMerged { .. } => Caveat::ShardsMerged,
+            Notice::NotRestored { .. } => Caveat::NotRestored,
             _ if notice.is_coarser() => Caveat::Downsampled,
             _ if notice.is_missing_data() || *notice == Notice::Switching => Caveat::Incomplete,
             _ => continue,
