@@ -73,7 +73,7 @@ fn lost_node_with_a_deletion() -> (Cluster, String) {
 }
 
 fn back_up_and_kill(node: &mut Node) -> String {
-    let id = node.ask_json(&["snapshot"])["cluster"].as_str().unwrap().to_owned();
+    let id = node.ask_json(&["snapshot"])["cluster"].as_str().expect("an id").to_owned();
     node.kill();
     id
 }
