@@ -18,14 +18,14 @@ pub const BUGS: [Bug; 69] = [
         "M1",
         "ack-after-one-copy",
         "a write is acknowledged after one copy",
-        &["I1", "I19"],
+        &["I1", "I2", "I19"],
         "an ack needs W durable copies",
     ),
     bug(
         "M2",
         "count-one-node-twice",
         "a fallback may be an owner that has its copy already: one node counts twice",
-        &["I1", "I19"],
+        &["I1", "I2", "I19"],
         "W copies are on W distinct nodes",
     ),
     bug(
@@ -159,7 +159,7 @@ pub const BUGS: [Bug; 69] = [
         "G1",
         "count-failed-copy",
         "a failed answer of a replica counts as a copy",
-        &["I1", "I19"],
+        &["I1", "I2", "I19"],
         "an ack needs W durable copies",
     ),
     bug(
