@@ -68,7 +68,6 @@ fn while_a_node_is_down_the_others_answer_completely() {
 }
 
 #[test]
-#[ignore = "covered by remote_write::prometheus_3::"]
 fn a_crash_of_all_nodes_at_once_loses_nothing_acknowledged() {
     let mut cluster = cluster();
     let ids: Vec<String> = cluster.nodes.iter().map(Node::id).collect();
