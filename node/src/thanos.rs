@@ -5,7 +5,7 @@
 mod call;
 mod gate;
 mod health;
-mod rpc;
+pub(crate) mod rpc;
 mod series;
 mod services;
 mod store;

@@ -7,19 +7,19 @@ use std::sync::atomic::AtomicI64;
 use async_trait::async_trait;
 use journal::Blocking;
 use parking_lot::Mutex;
-use proto::{Labels, Matcher, MetadataEntry, MetricType, NodeId, SeriesId, TenantName};
+use proto::{Exemplar, Labels, Matcher, MetadataEntry, MetricType, NodeId, SeriesId, TenantName};
 use query::Workers;
 use storage::chunk::{Aggregates, ENCODING_AGGREGATES};
-use storage::head::TenantStats;
+use storage::head::{ENCODING_EXEMPLARS, TenantStats};
 use storage::packed::SeriesPacker;
-use storage::{PackedSeries, Selection, SeriesChunks, StorageError};
+use storage::{Chunk, PackedSeries, Selection, SeriesChunks, StorageError};
 use ulid::Ulid;
 
 use super::sources::{
     Completeness, FamilyMetadata, LocalReplica, LocalSeries, ReadView, RemoteReplicas,
     RingReplicas, TimeRange, Views,
 };
-use super::{Budget, Fanout, QuerySlot, ReadError, Sources, TenantScope};
+use super::{Budget, Fanout, Notice, QuerySlot, ReadError, Sources, TenantScope};
 
 /// One node's series.
 #[derive(Clone, Default)]
@@ -27,6 +27,9 @@ pub struct FakeReplica {
     pub(super) series: Vec<SeriesChunks>,
     /// Downsampled series, which every selection gets.
     pub(super) downsampled: Vec<PackedSeries>,
+    pub(super) exemplars: Vec<SeriesChunks>,
+    /// What a read of it notes. Only a remote node does this.
+    pub(super) notice: Option<Notice>,
     /// Blocks that it claims to have.
     pub blocks: Vec<Ulid>,
     /// Blocks that it claims to have read.
@@ -53,6 +56,19 @@ impl FakeReplica {
         });
     }
 
+    /// Adds an exemplar without labels of its own.
+    pub fn add_exemplar(&mut self, tenant: &str, labels: &[(&str, &str)], time_ms: i64) {
+        let mut data = Vec::new();
+        Exemplar { timestamp_ms: time_ms, value: 1.0, labels: Labels::empty() }.encode(&mut data);
+        let encoding = ENCODING_EXEMPLARS;
+        self.exemplars.push(SeriesChunks {
+            tenant: TenantName::new(tenant).unwrap(),
+            id: SeriesId(0),
+            labels: Labels::from_pairs(labels.iter().copied()).unwrap(),
+            chunks: vec![Chunk { min_ms: time_ms, max_ms: time_ms, encoding, data: data.into() }],
+        });
+    }
+
     /// Adds a series that is downsampled to five minutes, with windows of ten samples of 1.
     pub fn add_downsampled(&mut self, tenant: &str, labels: &[(&str, &str)], ends_ms: &[i64]) {
         let [ten, one] = [10.0, 1.0].map(|value| {
@@ -69,7 +85,8 @@ impl FakeReplica {
     }
 
     fn takes<'a>(&'a self, selection: &'a Selection) -> impl Iterator<Item = &'a SeriesChunks> {
-        self.series.iter().filter(|series| {
+        let all = if selection.exemplars { &self.exemplars } else { &self.series };
+        all.iter().filter(|series| {
             selection.takes_tenant(&series.tenant)
                 && selection.takes_labels(&series.labels)
                 && series.chunks.iter().any(|c| c.overlaps(selection.start_ms, selection.end_ms))
@@ -84,7 +101,6 @@ impl LocalReplica for FakeReplica {
 
     fn select(&self, selection: &Selection) -> Result<LocalSeries, StorageError> {
         let mut found: Vec<SeriesChunks> = self.takes(selection).cloned().collect();
-        found.retain(|_| !selection.exemplars);
         if selection.labels_only {
             found.iter_mut().for_each(|series| series.chunks.clear());
         }
@@ -176,9 +192,10 @@ impl RemoteReplicas for FakeRemotes {
         &self,
         node: NodeId,
         selection: &Selection,
-        _slot: &Arc<QuerySlot>,
+        slot: &Arc<QuerySlot>,
     ) -> Result<(Vec<PackedSeries>, Completeness), ReadError> {
         let replica = self.replica(node).await?;
+        slot.note(replica.notice.clone());
         Ok((replica.select(selection)?.series, replica.completeness(TimeRange::ALWAYS)))
     }
 
@@ -187,9 +204,10 @@ impl RemoteReplicas for FakeRemotes {
         node: NodeId,
         name: &str,
         selection: &Selection,
-        _slot: &QuerySlot,
+        slot: &QuerySlot,
     ) -> Result<(BTreeSet<String>, Completeness), ReadError> {
         let replica = self.replica(node).await?;
+        slot.note(replica.notice.clone());
         let found = super::server::names_or_values(replica, name, selection)?;
         Ok((found, replica.completeness(TimeRange::ALWAYS)))
     }

@@ -17,6 +17,8 @@ use super::sources::{BucketReader, BucketShare, Completeness, LocalReplica, Time
 use super::wire::pack;
 use super::{Admission, ReadError, server};
 
+mod table;
+
 fn times(start_ms: i64, end_ms: i64) -> TimeRange {
     TimeRange { start_ms, end_ms }
 }

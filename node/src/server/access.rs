@@ -117,3 +117,12 @@ pub(super) fn nobody() -> Caller {
     let tenants = Tenants::Some(Default::default());
     Caller { name: String::new(), tenants, permissions: Default::default() }
 }
+
+#[cfg(test)]
+impl Access {
+    pub(crate) fn of(caller: Caller, restriction: Restriction) -> Access {
+        let identity = Arc::new(Identity::anyone());
+        let caller = Arc::new(caller);
+        Access { identity, caller, restriction, is_person: false, omits_tenants: false }
+    }
+}

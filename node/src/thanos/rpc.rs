@@ -13,7 +13,7 @@ include!(concat!(env!("OUT_DIR"), "/thanos.info.Info.rs"));
 
 /// [`proto::thanos::SeriesRequest`] with `shard_info`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct SeriesRequest {
+pub(crate) struct SeriesRequest {
     #[prost(int64, tag = "1")]
     pub min_time: i64,
     #[prost(int64, tag = "2")]
@@ -43,7 +43,7 @@ pub(super) struct SeriesRequest {
 
 /// [`proto::thanos::info::InfoResponse`] with `label_sets`.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct InfoResponse {
+pub(crate) struct InfoResponse {
     #[prost(message, repeated, tag = "1")]
     pub label_sets: Vec<ZLabelSet>,
     #[prost(string, tag = "2")]

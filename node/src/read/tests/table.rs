@@ -1,0 +1,168 @@
+//! What each reader gets under each condition, through the real handlers of HTTP and gRPC.
+//!
+//! A new [`Reader`] needs a route and a cell in each row. A new [`Notice`] needs a condition and its
+//! row. Neither compiles until it has them.
+
+/// Declares an enum, and `ALL` with its variants in their order.
+macro_rules! listed {
+    ($(#[$doc:meta])* $name:ident { $($(#[$about:meta])* $variant:ident,)* }) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(super) enum $name { $($(#[$about])* $variant,)* }
+
+        impl $name {
+            pub(super) const ALL: &[$name] = &[$($name::$variant,)*];
+        }
+    };
+}
+
+mod conditions;
+mod routes;
+
+use conditions::Condition;
+use routes::{Received, Route};
+
+use crate::read::notices::{Notice, Reader};
+
+/// What a condition does to the response of a reader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Cell {
+    /// The response is as without the condition.
+    O,
+    /// It has an info.
+    I,
+    /// It has a warning.
+    W,
+    /// The request fails.
+    F,
+    /// The affected series is hidden.
+    H,
+    /// It is hidden, and the response has a warning.
+    B,
+    /// A sent tenant label is renamed to `exported_tenant_id`.
+    R,
+    /// The metric counts as read.
+    C,
+}
+
+/// The columns are in the order of [`Route`].
+#[rustfmt::skip]
+fn row(condition: Condition) -> [Cell; Route::ALL.len()] {
+    use Cell::*;
+    use Condition::*;
+    match condition {
+        //                     PromQL      rules  samples        lookups
+        Healthy =>            [O, O, O, O, O, O,  O, O, O, O, O, O, O, O, O, O, O, O],
+        NodeDown =>           [W, W, F, W, F, F,  F, F, F, W, F, W, W, W, W, W, W, W],
+        Downsampled =>        [I, I, I, I, O, W,  O, O, O, O, O, O, O, O, O, O, O, O],
+        Coarser =>            [I, I, I, I, O, W,  W, O, O, W, O, O, O, O, O, O, O, O],
+        CoarserForCluster =>  [O, O, O, O, O, O,  O, O, O, W, F, O, O, O, O, O, O, O],
+        CoarserAtEndpoint =>  [I, I, I, I, O, W,  W, O, O, O, O, O, O, O, O, O, O, O],
+        NeedsRaw =>           [W, W, W, W, O, W,  O, O, O, O, O, O, W, W, O, O, O, O],
+        ShortRange =>         [W, W, W, W, O, W,  O, O, O, O, O, O, W, W, O, O, O, O],
+        Conflict =>           [W, W, W, W, W, W,  O, O, O, W, O, O, W, W, O, O, O, O],
+        FalseReset =>         [W, W, W, W, W, W,  F, F, O, W, F, O, W, W, O, O, O, O],
+        LostWindows =>        [W, W, W, W, W, W,  F, F, O, W, F, O, W, W, O, O, O, O],
+        OnlyMeans =>          [W, W, W, W, W, W,  F, F, O, W, F, O, W, W, O, O, O, O],
+        NotDeduplicated =>    [W, W, W, W, O, O,  O, O, O, O, O, O, W, W, O, O, O, O],
+        InterleavedSenders => [W, W, W, W, W, W,  O, O, O, O, O, O, W, W, O, O, O, O],
+        ShardsMerged =>       [W, W, W, W, W, W,  W, O, O, W, O, O, O, O, O, O, O, O],
+        Switching =>          [W, W, W, W, O, W,  W, O, O, W, O, O, O, O, O, O, O, O],
+        SplitByLabel =>       [W, W, W, W, W, W,  O, O, O, W, O, O, W, W, O, O, O, O],
+        SplitByTenant =>      [W, W, W, W, O, O,  O, O, O, W, O, O, W, W, O, O, O, O],
+        NotRestored =>        [W, W, W, W, O, W,  W, O, O, W, O, W, W, W, O, O, O, O],
+        Deletion =>           [H, H, H, H, H, H,  H, H, H, H, H, H, H, H, H, H, H, H],
+        Correction =>         [H, H, H, H, H, H,  H, H, H, H, H, H, H, H, H, H, H, H],
+        // Like those of Prometheus, lookups list a series until its samples are erased.
+        FinalCutoff =>        [H, H, H, H, H, H,  H, H, H, H, H, O, O, O, H, O, O, H],
+        DailyCutoff =>        [H, H, H, H, H, H,  H, H, H, H, H, O, O, O, H, O, O, H],
+        PendingCutoff =>      [H, H, H, H, H, H,  H, H, H, H, H, O, O, O, H, O, O, H],
+        AccessPolicy =>       [H, H, H, H, H, H,  H, H, H, H, H, H, H, H, H, H, H, H],
+        SentTenantLabel =>    [R, R, R, R, O, O,  R, R, R, R, R, R, R, R, R, R, R, R],
+        NamesMetric =>        [C, C, C, C, C, C,  O, C, C, C, C, O, O, O, O, O, O, O],
+        ReturnsMetric =>      [O, O, O, O, O, O,  O, O, O, O, O, O, O, O, O, O, O, O],
+        SelectsEverything =>  [O, O, O, O, O, O,  O, O, O, O, O, O, O, O, O, O, O, O],
+        IgnoresUsage =>       [C, C, C, C, C, C,  O, C, C, C, C, O, O, O, O, O, O, O],
+    }
+}
+
+/// A route on which the reader is tested.
+fn route_of(reader: Reader) -> Route {
+    match reader {
+        Reader::Query => Route::Instant,
+        Reader::StrictQuery => Route::Strict,
+        Reader::Rule => Route::Rule,
+        Reader::Backfill => Route::Backfill,
+        Reader::RemoteRead => Route::RemoteRead,
+        Reader::StoreApi => Route::StoreSeries,
+        Reader::StrictStoreApi => Route::StrictStoreSeries,
+    }
+}
+
+fn condition_of(notice: &Notice) -> Condition {
+    match notice {
+        // Both take effect through `accept_missing`.
+        Notice::Incomplete(_) | Notice::AlternatingEndpoint { .. } => Condition::NodeDown,
+        Notice::Downsampled => Condition::Downsampled,
+        Notice::Coarser { .. } => Condition::Coarser,
+        Notice::CoarserForCluster => Condition::CoarserForCluster,
+        Notice::CoarserAtEndpoint { .. } => Condition::CoarserAtEndpoint,
+        Notice::NeedsRaw => Condition::NeedsRaw,
+        Notice::ShortRange { .. } => Condition::ShortRange,
+        Notice::Conflict => Condition::Conflict,
+        Notice::FalseReset => Condition::FalseReset,
+        Notice::LostWindows => Condition::LostWindows,
+        Notice::OnlyMeans => Condition::OnlyMeans,
+        Notice::NotDeduplicated { .. } => Condition::NotDeduplicated,
+        Notice::InterleavedSenders => Condition::InterleavedSenders,
+        Notice::ShardsMerged { .. } => Condition::ShardsMerged,
+        Notice::Switching => Condition::Switching,
+        Notice::SplitByLabel { .. } => Condition::SplitByLabel,
+        Notice::SplitByTenant { .. } => Condition::SplitByTenant,
+        Notice::NotRestored { .. } => Condition::NotRestored,
+    }
+}
+
+async fn observe(condition: Condition, route: Route) -> Cell {
+    let node = condition.node();
+    let Ok(Received { data, has_warning, has_info }) = route.read(&node).await else {
+        return Cell::F;
+    };
+    assert!(data.contains("late"), "{condition:?} on {route:?} lacks the other series: {data}");
+    assert!(!data.contains("foreign"), "{condition:?} on {route:?} shows another tenant: {data}");
+    assert!(!data.contains("revision"), "{condition:?} on {route:?} shows a revision: {data}");
+    match (data.contains("early"), has_warning, has_info) {
+        _ if condition.is_about_usage() && node.counts_as_read("m_early") => Cell::C,
+        _ if data.contains("exported_tenant_id") => Cell::R,
+        (false, true, _) => Cell::B,
+        (false, false, _) => Cell::H,
+        (true, true, _) => Cell::W,
+        (true, false, true) => Cell::I,
+        (true, false, false) => Cell::O,
+    }
+}
+
+#[actix_web::test]
+async fn each_reader_gets_what_its_cell_says() {
+    tokio::time::pause();
+    let mut wrong = Vec::new();
+    for &condition in Condition::ALL {
+        for (&route, expected) in Route::ALL.iter().zip(row(condition)) {
+            let found = observe(condition, route).await;
+            if found != expected {
+                wrong.push(format!("{condition:?} on {route:?}: {found:?}, not {expected:?}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[test]
+fn routes_and_conditions_stand_for_their_readers_and_notices() {
+    for &route in Route::ALL {
+        assert_eq!(route_of(route.reader()).reader(), route.reader());
+    }
+    for &condition in Condition::ALL {
+        assert!(condition.injected().is_none_or(|notice| condition_of(&notice) == condition));
+    }
+}

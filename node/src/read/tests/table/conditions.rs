@@ -1,0 +1,278 @@
+//! The rows of the table: a node in each condition.
+//!
+//! Tenant `a` has two series. Conditions affect `m_early`, whose sample is a minute before midnight.
+//! They leave `m_late` alone, whose sample is a minute after it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use cluster::state::{Cutoffs, Effect, REVISION_LABEL, RetentionRule};
+use cluster::{ClusterState, WallClock};
+use journal::Blocking;
+use proto::tombstones::{Tombstone, Tombstones};
+use proto::{Matcher, NodeId, TenantName};
+use serde_json::json;
+use storage::erase::TenantTombstones;
+use storage::{PackedSeries, Selection};
+use ulid::Ulid;
+
+use crate::config::QueryConfig;
+use crate::read::fakes::{FakeRemotes, FakeReplica, sources};
+use crate::read::sources::{BucketReader, BucketShare, Completeness, ReadView, Views};
+use crate::read::{Admission, Notice, Querier, QueryParts, ReadError, TenantScope};
+use crate::tenants::label_policy::{Allowed, LabelPolicy};
+use crate::tracking::Question;
+
+const DAY_MS: i64 = 86_400_000;
+const MIDNIGHT_MS: i64 = 100 * DAY_MS;
+pub(super) const NOW_MS: i64 = MIDNIGHT_MS + 120_000;
+
+listed! {
+    /// What may change the response to a read.
+    Condition {
+        Healthy,
+        NodeDown,
+        Downsampled,
+        Coarser,
+        CoarserForCluster,
+        CoarserAtEndpoint,
+        NeedsRaw,
+        ShortRange,
+        Conflict,
+        FalseReset,
+        LostWindows,
+        OnlyMeans,
+        NotDeduplicated,
+        InterleavedSenders,
+        ShardsMerged,
+        Switching,
+        SplitByLabel,
+        SplitByTenant,
+        NotRestored,
+        Deletion,
+        Correction,
+        FinalCutoff,
+        /// The next day of unchanged retention rules, which is pending for a minute.
+        DailyCutoff,
+        /// That of a shortened retention, which can still be withdrawn.
+        PendingCutoff,
+        AccessPolicy,
+        SentTenantLabel,
+        NamesMetric,
+        ReturnsMetric,
+        SelectsEverything,
+        IgnoresUsage,
+    }
+}
+
+/// A node, and what its readers ask it for.
+pub(super) struct TableNode {
+    pub querier: Arc<Querier>,
+    pub selector: &'static str,
+    /// The label whose values are looked up, beside the metric name.
+    pub label: Option<&'static str>,
+    pub policy: Option<LabelPolicy>,
+}
+
+impl TableNode {
+    pub(super) fn scope() -> TenantScope {
+        TenantScope::Only([tenant()].into())
+    }
+
+    pub(super) fn counts_as_read(&self, metric: &str) -> bool {
+        let tracker = &self.querier.parts.metrics.tracker;
+        let mut report = tracker.report(&TableNode::scope(), &Question::Reads).reads;
+        report.of_metrics(vec![metric.to_owned()])[0].1.count > 0
+    }
+}
+
+fn tenant() -> TenantName {
+    TenantName::new("a").unwrap()
+}
+
+impl Condition {
+    /// The peer raises this notice. The tests of the code that detects it have the real cause.
+    pub(super) fn injected(self) -> Option<Notice> {
+        let label = "l".to_owned();
+        Some(match self {
+            Condition::Downsampled => Notice::Downsampled,
+            Condition::Coarser => Notice::Coarser { found_ms: 300_000, allowed_ms: 0 },
+            Condition::CoarserForCluster => Notice::CoarserForCluster,
+            Condition::CoarserAtEndpoint => Notice::CoarserAtEndpoint { address: label },
+            Condition::NeedsRaw => Notice::NeedsRaw,
+            Condition::ShortRange => Notice::ShortRange { found_ms: 300_000 },
+            Condition::Conflict => Notice::Conflict,
+            Condition::FalseReset => Notice::FalseReset,
+            Condition::LostWindows => Notice::LostWindows,
+            Condition::OnlyMeans => Notice::OnlyMeans,
+            Condition::NotDeduplicated => Notice::NotDeduplicated { label },
+            Condition::InterleavedSenders => Notice::InterleavedSenders,
+            Condition::SplitByLabel => Notice::SplitByLabel { label },
+            Condition::SplitByTenant => Notice::SplitByTenant { label },
+            _ => return None,
+        })
+    }
+
+    pub(super) fn is_about_usage(self) -> bool {
+        use Condition::{IgnoresUsage, NamesMetric, ReturnsMetric, SelectsEverything};
+        matches!(self, NamesMetric | ReturnsMetric | SelectsEverything | IgnoresUsage)
+    }
+
+    pub(super) fn node(self) -> TableNode {
+        let selector = match self {
+            Condition::ReturnsMetric => r#"{job="x"}"#,
+            Condition::SelectsEverything => r#"{__name__=~".+"}"#,
+            Condition::IgnoresUsage => r#"{__name__=~"m_early|m_late", __ignore_usage__=""}"#,
+            _ => r#"{__name__=~"m_early|m_late"}"#,
+        };
+        let allowed = Allowed { tenants: TenantScope::All, matchers: vec![is("late", "1")] };
+        TableNode {
+            querier: Arc::new(Querier::new(self.parts())),
+            selector,
+            label: (self == Condition::SentTenantLabel).then_some("exported_tenant_id"),
+            policy: (self == Condition::AccessPolicy).then(|| LabelPolicy::of([allowed])),
+        }
+    }
+
+    fn parts(self) -> QueryParts {
+        // With one copy of each sample, a read needs both nodes.
+        let mut sources = sources(2, 1, vec![(1, self.replica())]);
+        let peer = FakeReplica { notice: self.injected(), ..FakeReplica::default() };
+        let peers = [(NodeId(2), peer)].into_iter().filter(|_| self != Condition::NodeDown);
+        sources.remote = Arc::new(FakeRemotes(peers.collect()));
+        sources.views = Arc::new(TableViews { view: sources.views.view(), condition: self });
+        sources.bucket = Some(Arc::new(EmptyBucket(self)));
+        QueryParts {
+            sources,
+            clock: Arc::new(StoppedClock),
+            blocking: Blocking::inline(),
+            tenant_label: "tenant_id".to_owned(),
+            tenant_header: "X-Team".to_owned(),
+            settings: QueryConfig {
+                replica_labels: vec!["prometheus_replica".to_owned()],
+                partial_response: true,
+                timeout: Duration::from_secs(60),
+                lookback: Duration::from_secs(300),
+                samples_max: 1_000_000,
+                bytes_max: 8 << 20,
+                ..QueryConfig::default()
+            },
+            admission: Admission::of_queries(2, 8 << 20, 1),
+            limits: Arc::default(),
+            metrics: Arc::default(),
+            workers: query::Workers::one(),
+        }
+    }
+
+    fn replica(self) -> FakeReplica {
+        let early = vec![("__name__", "m_early"), ("early", "1"), ("job", "x")];
+        let mut late = vec![("__name__", "m_late"), ("job", "x"), ("late", "1")];
+        let mut all = vec![("a", early.clone(), MIDNIGHT_MS - 60_000)];
+        match self {
+            Condition::Correction => late.push((REVISION_LABEL, "1")),
+            Condition::SentTenantLabel => late.push(("tenant_id", "c1")),
+            Condition::ShardsMerged => {
+                let other = [&late[..], &[("prometheus_replica", "k8s-shard-1-0")]].concat();
+                all.push(("a", other, MIDNIGHT_MS + 60_000));
+                late.push(("prometheus_replica", "k8s-0"));
+            }
+            _ => {}
+        }
+        all.push(("a", late, MIDNIGHT_MS + 60_000));
+        all.push(("b", [&early[..], &[("foreign", "1")]].concat(), NOW_MS));
+        let mut replica = FakeReplica::default();
+        for (tenant, labels, time_ms) in all {
+            replica.add(tenant, &labels, &[(time_ms, 1.0)]);
+            replica.add_exemplar(tenant, &labels, time_ms);
+        }
+        replica
+    }
+}
+
+fn is(name: &str, value: &str) -> Matcher {
+    Matcher::equal(name, value)
+}
+
+#[derive(Debug)]
+struct StoppedClock;
+
+impl WallClock for StoppedClock {
+    fn now_ms(&self) -> i64 {
+        NOW_MS
+    }
+}
+
+struct TableViews {
+    view: ReadView,
+    condition: Condition,
+}
+
+impl Views for TableViews {
+    fn view(&self) -> ReadView {
+        self.view.clone()
+    }
+
+    fn is_switching(&self, _: &[Matcher], _: i64, _: Duration) -> bool {
+        self.condition == Condition::Switching
+    }
+
+    fn tombstones(&self, _: &[Matcher], _: Effect) -> TenantTombstones {
+        let matchers = match self.condition {
+            Condition::Deletion => vec![is("early", "1")],
+            // It replaces all series of the job by those of its revision.
+            Condition::Correction => vec![is("job", "x"), is(REVISION_LABEL, "")],
+            _ => return TenantTombstones::new(),
+        };
+        let all = Tombstones::new(vec![Tombstone::new("d", matchers, i64::MIN, NOW_MS)]);
+        [(tenant(), Arc::new(all))].into()
+    }
+
+    fn state(&self) -> Option<Arc<ClusterState>> {
+        let rules = [RetentionRule::new(&[is("job", "x")], Some(7))];
+        let [yesterday, today] = [6, 7].map(|days| Cutoffs::at(&rules, NOW_MS + days * DAY_MS));
+        let (finals, shorter) = match self.condition {
+            Condition::FinalCutoff => (vec![today.clone()], None),
+            Condition::DailyCutoff => (vec![yesterday], Some(vec![])),
+            Condition::PendingCutoff => (vec![], Some(vec![0])),
+            _ => return None,
+        };
+        let pending = shorter.map(|it| json!({"cutoffs": today, "final_ms": 0, "shorter": it}));
+        let mut state = json!(ClusterState::default());
+        state["cutoffs"] = json!({"a": {"finals": finals, "pending": pending}});
+        Some(Arc::new(serde_json::from_value(state).unwrap()))
+    }
+}
+
+struct EmptyBucket(Condition);
+
+type Selected = Result<(Vec<PackedSeries>, Completeness), ReadError>;
+
+#[async_trait]
+impl BucketReader for EmptyBucket {
+    fn version(&self) -> u64 {
+        0
+    }
+
+    fn unrestored_cluster(&self) -> Option<String> {
+        (self.0 == Condition::NotRestored).then(|| "lost".to_owned())
+    }
+
+    async fn select(&self, _: &Selection, _: BucketShare, _: &BTreeSet<Ulid>) -> Selected {
+        Ok((Vec::new(), Completeness::complete()))
+    }
+
+    async fn select_only(&self, _: &Selection, _: BucketShare, _: &BTreeSet<Ulid>) -> Selected {
+        Ok((Vec::new(), Completeness::complete()))
+    }
+
+    async fn labels(
+        &self,
+        _: &str,
+        _: &Selection,
+        _: BucketShare,
+    ) -> Result<(BTreeSet<String>, Completeness), ReadError> {
+        Ok((BTreeSet::new(), Completeness::complete()))
+    }
+}
