@@ -1,4 +1,4 @@
-# docker build -f deploy/Dockerfile -t granary:0.6.0 .
+# docker build -f deploy/Dockerfile -t granary:0.7.0 .
 ARG RUST=rust:1.95-bookworm
 # Any base with glibc 2.36 or later will do, also one without a shell.
 ARG BASE=debian:bookworm-slim

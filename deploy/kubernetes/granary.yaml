@@ -206,7 +206,7 @@ spec:
               granary/hashring: "default"
       containers:
         - name: granary
-          image: "granary:0.6.0"
+          image: "granary:0.7.0"
           imagePullPolicy: IfNotPresent
           args: ["node"]
           env:

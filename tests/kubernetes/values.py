@@ -41,7 +41,7 @@ WRONG = {
     "replicaCount=3": "Use hashrings.default.replicas",
     "objstoreConfig=type: S3": "Use bucket.config",
     "bucket.existingSecret=,bucket.config=type: S3": "Write it as a map",
-    "image=granary:0.6.0": "Set image.repository and image.tag",
+    "image=granary:0.7.0": "Set image.repository and image.tag",
     "hashrings.hard.image=granary": "Set image.repository and image.tag",
     "image.tag=sha256:abcd": "Put a tag before it",
     "extraArgs={--log.level debug}": "Join the flag and its value",
