@@ -8,6 +8,7 @@ from selection import CRATES, MAP, ROOT, ROWS, crates_for, modules_for
 
 # A black-box test adds about three seconds to a run on two cores.
 ROW_TESTS_MAX = 40
+ENDPOINTS = "node/src/read/sources/endpoints"
 
 TESTS = collections.Counter(case.module for case in CASES if not case.is_long)
 MAPPED = [module for row in ROWS.values() for module in row] + MAP["unmapped"].split()
@@ -26,7 +27,7 @@ class Selection(unittest.TestCase):
         for path, crates, modules in [
             ("node/src/read.rs", ["node"], ROWS["node/src/read"]),
             ("node/src/read/new.rs", ["node"], ROWS["node/src/read"]),
-            ("node/src/read/endpoints/new.rs", ["node"], ROWS["node/src/read/endpoints"]),
+            (f"{ENDPOINTS}/new.rs", ["node"], ROWS[ENDPOINTS]),
             ("node/src/readiness.rs", ["node"], ROWS["node/src/readiness"]),
             ("query/src/lib.rs", ["query"], ROWS["query"]),
             ("tests/tests/black_box/on_call/protocols.rs", [], ["on_call"]),

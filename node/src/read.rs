@@ -1,73 +1,37 @@
-//! The read path: merges what this node, its peers and the bucket hold into one answer that says
+//! The read path: merges what this node, its peers and the bucket hold into one result that says
 //! whether it is complete.
 //!
-//! Every protocol reads through [`Querier`].
-//!
-//! [`Fanout`] queries enough sources to see every sample, counts copies of a sample once, and hands
-//! the engine batches. [`completeness`] decides whether enough replicas answered. [`server`]
-//! answers the reads of peers.
+//! Every protocol is admitted by [`Querier`], and reads through the pipeline in `select.rs`. Start
+//! there.
 
-mod accepted_damage;
-pub mod admission;
-pub mod cardinality;
-pub mod completeness;
-pub(crate) mod convert;
-mod costs;
-mod deleted;
-pub(crate) mod distributed;
-mod downsampled;
-pub(crate) mod endpoints;
-mod error;
-mod exemplars;
-pub mod export;
-mod fanout;
-mod ha_pairs;
-mod head_pages;
-mod hiding;
-pub(crate) mod label_sets;
-pub(crate) mod labeled;
-pub(crate) mod late;
-pub mod local;
-pub(crate) mod losses;
-mod merge;
-mod metadata;
-pub mod names;
-pub(crate) mod notices;
-pub(crate) mod past;
-pub mod peers;
-mod querier;
-pub mod queryable;
-pub(crate) mod replica_labels;
-pub(crate) mod restarts;
-pub(crate) mod rule_queries;
-mod running;
-mod samples;
-pub mod scope;
-mod screening;
-pub mod server;
-mod shortcuts;
-mod shown;
-mod slot;
+// Each of these may import only those above it.
+mod context;
+
 pub mod sources;
-pub mod stored;
-pub(crate) mod switches;
-pub(crate) mod twins;
-pub(crate) mod usage;
-pub(crate) mod views;
-mod wire;
-mod workspace;
 
-pub use admission::Admission;
-pub use error::ReadError;
-pub use exemplars::{SeriesExemplars, selectors_of};
-pub use fanout::{Answer, Fanout, Sources};
-pub(crate) use hiding::Staged;
-pub(crate) use notices::Notice;
-pub(crate) use querier::Across;
-pub use querier::{Querier, QueryOptions, QueryParts};
-pub use running::{QuerierError, RunningQuery};
-pub use scope::TenantScope;
-pub use slot::QuerySlot;
+mod fetch;
+
+mod decode;
+
+mod merge;
+
+mod select;
+
+mod evaluation;
+
+mod lookups;
+
+mod facade;
+
+pub(crate) use context::{Across, Notice, Reach, Staged, notices};
+pub use context::{Admission, QuerySlot, ReadError, Sources, TenantScope, admission, scope};
+pub use evaluation::{Querier, QuerierError, QueryOptions, QueryParts, RunningQuery, queryable};
+pub(crate) use evaluation::{distributed, late, past, rule_queries};
+pub use facade::{Answer, Fanout};
+pub use fetch::completeness;
+pub use lookups::{SeriesExemplars, cardinality, export, names, selectors_of};
+pub(crate) use lookups::{label_sets, twins};
+pub use sources::{local, peers, server, stored};
 pub use storage::Budget;
 
 #[cfg(test)]

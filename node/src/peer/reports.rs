@@ -23,7 +23,7 @@ use ulid::Ulid;
 use super::client::{client_of, reads_client_of};
 use crate::metrics::Metrics;
 use crate::read::TenantScope;
-use crate::read::usage::Meter;
+use crate::read::sources::usage::Meter;
 use crate::tracking::{Question, Report};
 
 /// Time limit for the report of a peer.

@@ -31,9 +31,10 @@ use super::rpc::{
 use super::short;
 use super::writes::{NEWEST_AS_RECORD, append_response, decode_ids};
 pub use crate::config::DECODED_FACTOR;
-use crate::read::distributed::{self, EvaluateStream, Evaluator, unversioned};
-use crate::read::restarts::Restarts;
+use crate::read::distributed::{self, EvaluateStream, Evaluator};
 use crate::read::sources::LocalReplica;
+use crate::read::sources::restarts::Restarts;
+use crate::read::sources::versioned::unversioned;
 use crate::read::{Admission, server as read_server};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::write::lanes::Lanes;
@@ -367,7 +368,7 @@ impl Peer for PeerService {
         self.check(request.header.as_ref())?;
         if journal::planted!("answer-while-replaying") && self.parts.get().is_none() {
             let completeness = crate::read::sources::Completeness::complete();
-            let completeness = Some(crate::read::convert::completeness_out(completeness));
+            let completeness = Some(crate::read::sources::convert::completeness_out(completeness));
             let empty = SelectResponse { completeness, ..SelectResponse::default() };
             return Ok(Response::new(Box::pin(futures::stream::iter([Ok(empty)]))));
         }

@@ -8,7 +8,7 @@ use proto::rpc::{InspectRequest, InspectResponse};
 
 use super::client::reads_client_of;
 use super::reports::Reporter;
-use crate::read::usage::{Sums, UsageQuestion};
+use crate::read::sources::usage::{Sums, UsageQuestion};
 use crate::read::{Admission, QuerySlot, ReadError, TenantScope};
 
 impl Reporter {

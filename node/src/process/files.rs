@@ -12,7 +12,7 @@ use crate::alertmanagers::Configured;
 use crate::config::Config;
 use crate::env::{Clients, Env, LoadedFiles, PeerTls, Refusals, Reloader};
 use crate::error::NodeError;
-use crate::read::endpoints::file::EndpointsFile;
+use crate::read::sources::endpoints::file::EndpointsFile;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 use crate::tenants::otlp_file::OtlpFile;

@@ -15,11 +15,11 @@ use storage::packed::SeriesPacker;
 use storage::{Chunk, PackedSeries, Selection, SeriesChunks, StorageError};
 use ulid::Ulid;
 
-use super::sources::{
-    Completeness, FamilyMetadata, LocalReplica, LocalSeries, ReadView, RemoteReplicas,
-    RingReplicas, TimeRange, Views,
+use super::Fanout;
+use super::context::{
+    Budget, Completeness, FamilyMetadata, LocalReplica, LocalSeries, Notice, QuerySlot, ReadError,
+    ReadView, RemoteReplicas, RingReplicas, Sources, TenantScope, TimeRange, Views,
 };
-use super::{Budget, Fanout, Notice, QuerySlot, ReadError, Sources, TenantScope};
 
 /// One node's series.
 #[derive(Clone, Default)]

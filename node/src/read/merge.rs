@@ -19,12 +19,12 @@ use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
 use self::placing::{ITEM_SERIES, Placed, Placing, export, hash_of};
-use super::downsampled::{Downsampled, Reading};
-use super::ha_pairs::ends::UNLABELED;
-use super::ha_pairs::ranges::read_by_range;
-use super::samples::{Replica, Wanted, read_replicas, read_wanted};
-pub use super::shown::LabelRules;
-use super::{QuerySlot, ReadError};
+use crate::read::context::LabelRules;
+use crate::read::context::{QuerySlot, ReadError};
+use crate::read::decode::downsampled::{Downsampled, Reading};
+use crate::read::decode::ha_pairs::ends::UNLABELED;
+use crate::read::decode::ha_pairs::ranges::read_by_range;
+use crate::read::decode::samples::{Replica, Wanted, read_replicas, read_wanted};
 
 /// Memory of a merged series without labels and samples, and of a row in a result.
 const SERIES_BYTES: usize = 192;

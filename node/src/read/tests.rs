@@ -11,16 +11,26 @@ use proto::rpc::{LabelMatcher, LabelsRequest, MetadataRequest, SelectRequest, Te
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
 
+use super::context::{
+    Admission, BucketReader, BucketShare, Completeness, LocalReplica, ReadError, TimeRange,
+};
 use super::fakes::{self, FakeReplica};
-use super::fanout::DOWN_NODE_DEADLINE;
-use super::sources::{BucketReader, BucketShare, Completeness, LocalReplica, TimeRange};
-use super::wire::pack;
-use super::{Admission, ReadError, server};
+use super::fetch::replicas::Replicas;
+use super::fetch::replicas::asking::DOWN_NODE_DEADLINE;
+use super::fetch::{SeriesResult, Stage};
+use super::sources::wire::pack;
+use super::{Fanout, server};
 
 mod table;
 
 fn times(start_ms: i64, end_ms: i64) -> TimeRange {
     TimeRange { start_ms, end_ms }
+}
+
+/// Reads all series through the innermost stage alone.
+async fn fetch(fanout: &Fanout, times: TimeRange) -> SeriesResult {
+    let context = fanout.pipeline().context;
+    Replicas.series(&context, &context.selection(&[], times)).await
 }
 
 fn replica() -> Arc<dyn LocalReplica> {
@@ -256,7 +266,7 @@ async fn the_bucket_is_asked_for_blocks_that_this_node_has_and_cannot_read() {
     let mut sources = fakes::sources(1, 1, vec![(1, replica)]);
     sources.bucket = Some(bucket.clone());
     let fanout = fakes::fanout(sources, 1 << 20);
-    fanout.series(&fanout.selection(&[], times(0, 9))).await.unwrap();
+    fetch(&fanout, times(0, 9)).await.unwrap();
     let expected = [format!("except {read} {unread}"), format!("only {unread}")];
     assert_eq!(*bucket.asked.lock(), expected);
 }
@@ -269,7 +279,7 @@ async fn blocks_that_are_too_large_for_a_query_are_not_read_again_from_the_bucke
     let mut sources = fakes::sources(1, 1, vec![(1, replica)]);
     sources.bucket = Some(bucket.clone());
     let fanout = fakes::fanout(sources, 1);
-    let refused = fanout.series(&fanout.selection(&[], times(0, 9))).await;
+    let refused = fetch(&fanout, times(0, 9)).await;
     assert!(matches!(refused, Err(ReadError::Limit(_))));
     assert!(bucket.asked.lock().iter().all(|asked| asked.starts_with("except")));
 }
@@ -284,7 +294,7 @@ async fn reads_by_two_lists_of_the_bucket_are_not_added_up() {
         sources.bucket = Some(bucket.clone());
         sources.bucket_until_ms.store(50, std::sync::atomic::Ordering::Relaxed);
         let fanout = fakes::fanout(sources, 1 << 20);
-        fanout.series(&fanout.selection(&[], times(0, 999))).await.unwrap();
+        fetch(&fanout, times(0, 999)).await.unwrap();
         let all = BucketShare { from_ms: i64::MIN, until_ms: kept_since_ms };
         assert_eq!(bucket.shares.lock().last(), Some(&all));
         assert_eq!(bucket.asked.lock().last().unwrap(), "except ");
@@ -313,8 +323,8 @@ async fn the_bucket_matters_only_for_times_that_nodes_deleted() {
         sources.bucket = Some(Arc::new(FakeBucket { is_stale: true, ..FakeBucket::default() }));
         let fanout = fakes::fanout(sources, 1 << 20);
         for _ in 0..2 {
-            let answer = fanout.series(&fanout.selection(&[], times(start_ms, 999))).await.unwrap();
-            let warnings = answer.warnings;
+            let answer = fetch(&fanout, times(start_ms, 999)).await.unwrap();
+            let warnings = answer.notices;
             assert_eq!(warnings.is_empty(), is_complete, "{since_ms:?} {start_ms}: {warnings:?}");
         }
     }
@@ -323,7 +333,7 @@ async fn the_bucket_matters_only_for_times_that_nodes_deleted() {
 #[tokio::test]
 async fn a_read_over_its_budget_is_refused_by_name() {
     let fanout = fakes::fanout(fakes::sources(1, 1, vec![(1, fake_replica())]), 10);
-    let error = fanout.series(&fanout.selection(&[], times(0, 9))).await.unwrap_err();
+    let error = fetch(&fanout, times(0, 9)).await.unwrap_err();
     let ReadError::Limit(text) = error else { panic!("{error}") };
     assert!(text.contains("more than 10 bytes") && text.contains("--query.max-bytes"), "{text}");
 }
@@ -348,9 +358,9 @@ async fn only_replicas_that_an_answer_needs_are_awaited() {
         }
         let fanout = fakes::fanout(fakes::sources(nodes, w, replicas), 1 << 20);
         let began = tokio::time::Instant::now();
-        let answer = fanout.series(&fanout.selection(&[], times(0, 9))).await.unwrap();
-        let case = format!("W {w} of {nodes}, {hanging:?} hang: {:?}", answer.warnings);
-        assert_eq!(answer.warnings.is_empty(), is_complete, "{case}");
+        let answer = fetch(&fanout, times(0, 9)).await.unwrap();
+        let case = format!("W {w} of {nodes}, {hanging:?} hang: {:?}", answer.notices);
+        assert_eq!(answer.notices.is_empty(), is_complete, "{case}");
         // Of the nodes that respond, W - 1 are skipped unless they have to stand in.
         assert_eq!(answer.parts.len(), nodes as usize - hanging.len().max(w - 1), "{case}");
         // The paused clock moves only while all tasks wait.
@@ -370,7 +380,7 @@ async fn a_slow_replica_is_awaited_for_times_that_others_deleted() {
         }
         let fanout = fakes::fanout(fakes::sources(3, 2, replicas), 1 << 20);
         let began = tokio::time::Instant::now();
-        fanout.series(&fanout.selection(&[], times(start_ms, 999))).await.unwrap();
+        fetch(&fanout, times(start_ms, 999)).await.unwrap();
         assert_eq!(began.elapsed() > DOWN_NODE_DEADLINE, waits, "{since_ms:?} {start_ms}");
     }
 }

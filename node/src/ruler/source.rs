@@ -19,10 +19,10 @@ use super::missed::{Missed, Watch};
 use super::schedule::Patience;
 use super::waits::Wait;
 use crate::config::millis;
-use crate::read::endpoints::Reach;
+use crate::read::Reach;
 use crate::read::late::{DueTimes, Late, Punctuality};
-use crate::read::losses::{Loss, loss_of};
 use crate::read::rule_queries::{Batch, Reply};
+use crate::read::sources::losses::{Loss, loss_of};
 use crate::read::{Across, Budget, Notice, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::label_policy::LabelPolicy;
@@ -367,14 +367,11 @@ impl<'a> TenantSource<'a> {
         let watched = queries.into_iter().map(|(_, watched)| watched).collect();
         let _turn = self.ruler.turns.take(self.definition, self.is_background).await;
         let (own, parsed) = (self.current.lock().clone(), self.ruler.parsed.clone());
+        let reads_bucket = self.patience != Patience::WithoutBucket;
+        let options =
+            QueryOptions { reads_bucket, accepts_losses: self.accepts_losses(), ..options };
         match self.ruler.querier.admit(options).await {
-            Ok(mut running) => {
-                if self.patience == Patience::WithoutBucket {
-                    running.leave_out_bucket();
-                }
-                if self.accepts_losses() {
-                    running.accept_losses();
-                }
+            Ok(running) => {
                 let group = self.definition.key.name.clone();
                 let wait_ms = self.ruler.wait_ms(self.definition);
                 let batch = Batch { group, texts, watched, time_ms, wait_ms, own, parsed, encode };

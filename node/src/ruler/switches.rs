@@ -4,7 +4,7 @@
 use cluster::Servers;
 use cluster::state::Pair;
 
-use crate::read::switches::{self, NEWS_MS};
+use crate::read::sources::switches::{self, NEWS_MS};
 
 /// A standby without a request for this long is down too.
 const DOWN_AFTER_MS: i64 = 20_000;

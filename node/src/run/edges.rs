@@ -22,9 +22,9 @@ use crate::http::{admin, assets, login, otlp, overview, profile, query_api, rece
 use crate::metrics::ShownLimits;
 use crate::peer::replicas::ClusterReplicas;
 use crate::peer::reports::Reporter;
-use crate::read::endpoints::Endpoints;
-use crate::read::restarts::Restarts;
 use crate::read::sources::LocalReplica;
+use crate::read::sources::endpoints::Endpoints;
+use crate::read::sources::restarts::Restarts;
 use crate::read::{Admission, Querier};
 use crate::ruler::Ruler;
 use crate::server::prefix::Prefixes;

@@ -17,8 +17,10 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Response, Status};
 
 use super::StoreApi;
-use crate::read::endpoints::{Reach, VIA_LABEL};
-use crate::read::{QuerierError, QueryOptions, QuerySlot, ReadError, RunningQuery, TenantScope};
+use crate::read::sources::endpoints::VIA_LABEL;
+use crate::read::{
+    QuerierError, QueryOptions, QuerySlot, Reach, ReadError, RunningQuery, TenantScope,
+};
 use crate::server::access::Access;
 use crate::tenants::users::{Caller, Tenants};
 use crate::tracking::Origin;

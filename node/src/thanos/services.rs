@@ -17,10 +17,10 @@ use super::call::{Messages, compile, failed, limit_of, reach_of, respond, send};
 use super::rpc::InfoResponse;
 use super::rpc::info_server::Info;
 use crate::read::cardinality::{Cardinality, Count};
-use crate::read::endpoints::{CLUSTER_KEY, Reach, TENANT_LABEL_KEY, VIA_LABEL};
 use crate::read::names::Found;
 use crate::read::sources::TimeRange;
-use crate::read::{Budget, ReadError, SeriesExemplars, selectors_of};
+use crate::read::sources::endpoints::{CLUSTER_KEY, TENANT_LABEL_KEY, VIA_LABEL};
+use crate::read::{Budget, Reach, ReadError, SeriesExemplars, selectors_of};
 
 /// Metric families in one message.
 const MESSAGE_FAMILIES_MAX: usize = 1000;

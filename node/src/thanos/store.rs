@@ -21,11 +21,11 @@ use super::rpc::SeriesRequest;
 use super::rpc::store_server::Store;
 use super::series::SeriesWriter;
 use crate::read::RunningQuery;
-use crate::read::endpoints::VIA_LABEL;
 use crate::read::export::ExportRequest;
 use crate::read::names::Found;
 use crate::read::notices::{Effect, Notice, Notices, Reader};
 use crate::read::sources::TimeRange;
+use crate::read::sources::endpoints::VIA_LABEL;
 
 impl StoreApi {
     /// Thanos may match on a label that this store announces, but no series has such a label.

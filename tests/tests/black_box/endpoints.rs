@@ -189,7 +189,7 @@ fn only_the_queries_that_need_a_failed_store_warn_also_after_a_restart() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/endpoints/tests.rs"]
+#[ignore = "covered by node/src/read/sources/endpoints/tests.rs"]
 fn a_bad_response_is_named_and_rules_wait_for_a_good_one() {
     let sidecar = Sidecar::start("eu");
     let plan = ClusterPlan::of(1).flag("--query.max-bytes=16MiB").make();

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::caller_of;
 use crate::metrics::{EndpointLabels, Metrics};
 use crate::read::Notice;
-use crate::read::endpoints::{Endpoints, Store};
+use crate::read::sources::endpoints::{Endpoints, Store};
 use crate::tenants::users::Tenants;
 
 fn stores(request: &HttpRequest) -> Vec<Arc<Store>> {

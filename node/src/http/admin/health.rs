@@ -7,7 +7,7 @@ use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState};
 use proto::NodeId;
 use serde::Serialize;
 
-use crate::read::views::is_kept;
+use crate::read::sources::views::is_kept;
 
 /// What one node knows of its cluster.
 pub(super) struct ClusterView {

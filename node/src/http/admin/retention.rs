@@ -14,7 +14,7 @@ use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 use crate::http::guard::caller_of;
 use crate::http::query_api::QueryApi;
-use crate::read::endpoints::Reach;
+use crate::read::Reach;
 use crate::read::sources::TimeRange;
 use crate::read::{Querier, TenantScope};
 use crate::tenants::users::Tenants;

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::health::ClusterView;
 use super::{AdminEdge, failed};
-use crate::read::losses;
+use crate::read::sources::losses;
 
 #[derive(Serialize)]
 struct RingNode {

@@ -13,7 +13,7 @@ use super::reply::{ApiError, respond, written};
 use super::rules::RulesApi;
 use crate::backfill::date;
 use crate::read::sources::TimeRange;
-use crate::read::usage::{Amount, BlockRange, Sums};
+use crate::read::sources::usage::{Amount, BlockRange, Sums};
 use crate::tracking::Question;
 use preview::{Change, Preview};
 use readers::{Evidence, Readers};

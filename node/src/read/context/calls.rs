@@ -11,14 +11,13 @@ use proto::rpc::SelectRequest;
 use storage::PackedSeries;
 use tokio::sync::{OnceCell, SetOnce};
 
-use crate::read::ReadError;
-use crate::read::sources::Completeness;
+use super::{Completeness, ReadError};
 
-pub(super) type Selected = (Vec<PackedSeries>, Completeness);
+pub(crate) type Selected = (Vec<PackedSeries>, Completeness);
 
 /// The calls that selects may still join; `None` outside of [`Calls::together`].
 #[derive(Debug, Default)]
-pub(in crate::read) struct Calls(Mutex<Option<BTreeMap<NodeId, Arc<Call>>>>);
+pub(crate) struct Calls(Mutex<Option<BTreeMap<NodeId, Arc<Call>>>>);
 
 #[derive(Debug, Default)]
 struct Call {
@@ -30,7 +29,7 @@ struct Call {
 impl Calls {
     /// Runs a future, and joins the selects that it begins within one poll. No select waits longer
     /// than that poll takes.
-    pub(in crate::read) async fn together<F: Future>(&self, future: F) -> F::Output {
+    pub(crate) async fn together<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
         let polled = poll_fn(|context| {
             *self.0.lock() = Some(BTreeMap::new());
@@ -45,7 +44,7 @@ impl Calls {
 
     /// The response to a request. One select of a call sends all of its requests with `send`; if
     /// that one is dropped, another takes over.
-    pub(super) async fn select<F: Future<Output = Result<Vec<Selected>, ReadError>>>(
+    pub(crate) async fn select<F: Future<Output = Result<Vec<Selected>, ReadError>>>(
         &self,
         node: NodeId,
         request: SelectRequest,

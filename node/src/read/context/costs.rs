@@ -11,12 +11,11 @@ use storage::PackedSeries;
 use storage::packed::PackedGroup;
 use tokio::time::Instant;
 
-use super::QuerySlot;
-use super::sources::ReadView;
+use super::{QuerySlot, ReadView};
 
 /// All reads and evaluations of a query, also those whose results it did not use.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub(super) struct Costs {
+pub(crate) struct Costs {
     /// `None` is the bucket.
     reads: BTreeMap<Option<NodeId>, Reads>,
     evaluations: BTreeMap<NodeId, Duration>,
@@ -47,11 +46,11 @@ impl Reads {
 }
 
 impl Costs {
-    pub(super) fn add_evaluation(&mut self, node: NodeId, time: Duration) {
+    pub(crate) fn add_evaluation(&mut self, node: NodeId, time: Duration) {
         *self.evaluations.entry(node).or_default() += time;
     }
 
-    pub(super) fn add(&mut self, other: Costs) {
+    pub(crate) fn add(&mut self, other: Costs) {
         for (source, reads) in other.reads {
             self.reads.entry(source).or_default().add(reads);
         }
@@ -59,7 +58,7 @@ impl Costs {
     }
 
     /// Adds them to the statistics of a result.
-    pub(super) fn write(&self, view: &ReadView, result: &mut QueryResult) {
+    pub(crate) fn write(&self, view: &ReadView, result: &mut QueryResult) {
         let mut nodes = serde_json::Map::new();
         for node in self.reads.keys().flatten().chain(self.evaluations.keys()) {
             let mut costs = self.reads.get(&Some(*node)).copied().unwrap_or_default().json();
@@ -83,7 +82,7 @@ impl Costs {
 
 impl QuerySlot {
     /// Records a call of another store that has just ended.
-    pub(super) fn count_endpoint(
+    pub(crate) fn count_endpoint(
         &self,
         address: &str,
         began: Instant,
@@ -96,7 +95,7 @@ impl QuerySlot {
     }
 
     /// Records a read of a node, or of the bucket, that has just ended.
-    pub(super) fn count_read(&self, node: Option<NodeId>, began: Instant, found: &[PackedSeries]) {
+    pub(crate) fn count_read(&self, node: Option<NodeId>, began: Instant, found: &[PackedSeries]) {
         let Some(costs) = self.costs() else { return };
         let groups = found.iter().flat_map(PackedSeries::groups);
         let pairs: usize = found.iter().map(|packed| packed.pairs().bytes()).sum();

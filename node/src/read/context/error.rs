@@ -1,5 +1,6 @@
 //! The errors of reads.
 
+use query::SourceError;
 use storage::StorageError;
 use storage::chunk::ChunkError;
 
@@ -48,5 +49,16 @@ impl From<tonic::Status> for ReadError {
             return ReadError::Busy(status.message().to_owned());
         }
         ReadError::Unavailable(format!("{:?}: {}", status.code(), status.message()))
+    }
+}
+
+impl From<ReadError> for SourceError {
+    fn from(error: ReadError) -> SourceError {
+        match error {
+            ReadError::Limit(text) => SourceError::Limit(text),
+            ReadError::Busy(text) | ReadError::Unavailable(text) => SourceError::Unavailable(text),
+            ReadError::Damaged(text) => SourceError::Internal(text),
+            ReadError::Canceled => SourceError::Unavailable(error.to_string()),
+        }
     }
 }

@@ -22,6 +22,8 @@ pub(crate) enum Notice {
     Incomplete(String),
     /// One address leads to different stores, and a call reaches only one of them.
     AlternatingEndpoint { address: String },
+    /// An endpoint may have such series or metadata, but is not read.
+    EndpointLeftOut { address: String, why: String },
     /// Some data is downsampled, as the reader allows.
     Downsampled,
     /// Some data is downsampled further than the reader allows.
@@ -91,6 +93,7 @@ impl Notice {
             // Query, strict query, rule, backfill, remote read, StoreAPI, strict StoreAPI.
             Notice::Incomplete(_) =>              [Warn, Fail, Warn, Fail, Fail, Warn, Fail],
             Notice::AlternatingEndpoint { .. } => [Warn, Fail, Warn, Fail, Fail, Warn, Fail],
+            Notice::EndpointLeftOut { .. } =>     [No,   No,   No,   No,   No,   No,   No],
             Notice::Downsampled =>                [Info, Info, No,   Fail, No,   No,   No],
             Notice::Coarser { .. } =>             [Info, Info, No,   Fail, No,   Warn, No],
             Notice::CoarserForCluster =>          [No,   No,   No,   No,   No,   Warn, Fail],
@@ -132,6 +135,7 @@ impl fmt::Display for Notice {
                 "{INCOMPLETE}: endpoint {address} leads to different stores, and each call reaches \
                  only one of them; give each store its own address"
             ),
+            Notice::EndpointLeftOut { address, why } => write!(f, "endpoint {address} {why}"),
             Notice::Downsampled => f.write_str(
                 "the result uses downsampled data and may be approximate. While raw samples are \
                  kept, max_source_resolution=0s is exact",

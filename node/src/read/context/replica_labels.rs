@@ -2,18 +2,17 @@
 
 use storage::PackedSeries;
 
-use super::Notice;
-use super::fanout::Fanout;
+use super::{LabelRules, Notice};
 use crate::config::DEFAULT_REPLICA_LABELS;
 
 /// The Prometheus Operator leaves this number out of its names.
-pub(super) const FIRST_SHARD: &str = "0";
+pub(crate) const FIRST_SHARD: &str = "0";
 /// Anything longer is a hash in the name of a pod.
 const SHARD_DIGITS_MAX: usize = 4;
 
 /// The shard that the value of a replica label names, as `1` in `k8s-shard-1-0`. Shards may differ
 /// in no other label, and the servers of a pair may have any names.
-pub(super) fn shard_of(replica: &str) -> &str {
+pub(crate) fn shard_of(replica: &str) -> &str {
     let mut next = "";
     for word in replica.rsplit(|it: char| !it.is_ascii_alphanumeric()) {
         match word.strip_prefix("shard") {
@@ -30,40 +29,22 @@ fn is_shard_number(text: &str) -> bool {
 }
 
 /// Whether the series have more than one value of a label.
-fn differ_in<'p>(parts: impl Iterator<Item = &'p PackedSeries>, name: &str) -> bool {
-    let mut values = parts.flat_map(|part| part.pairs().values_of(name));
+pub(crate) fn differ_in(parts: &[PackedSeries], name: &str) -> bool {
+    let mut values = parts.iter().flat_map(|part| part.pairs().values_of(name));
     values.next().is_some_and(|first| values.any(|value| value != first))
 }
 
-/// Whether a source may have cut a series down to its latest sample.
-fn has_single_sample(part: &PackedSeries) -> bool {
-    part.groups().iter().any(|group| {
-        let mut chunks = (0..group.len()).flat_map(|index| group.chunks(index));
-        chunks.any(|chunk| chunk.min_ms == chunk.max_ms)
-    })
+/// The default replica labels that `--query.replica-label` has replaced. There are none if
+/// deduplication is off.
+pub(crate) fn unused_replica_labels(rules: &LabelRules) -> impl Iterator<Item = &'static str> {
+    let defaults = DEFAULT_REPLICA_LABELS.into_iter().filter(|_| !rules.replica_labels.is_empty());
+    defaults.filter(|name| !rules.is_replica(name))
 }
 
-impl Fanout {
-    /// Whether a read of only the latest samples is not enough. To choose a server of an HA pair,
-    /// the merge needs its scrape interval and its gaps.
-    pub(super) fn needs_earlier_samples(&self, parts: &[Vec<PackedSeries>]) -> bool {
-        self.replica_labels.iter().any(|name| differ_in(parts.iter().flatten(), name))
-            && parts.iter().flatten().any(has_single_sample)
-    }
-
-    /// The default replica labels that the flag has replaced. There are none if deduplication is
-    /// off.
-    pub(super) fn unused_replica_labels(&self) -> impl Iterator<Item = &'static str> {
-        let used = &self.replica_labels;
-        let defaults = DEFAULT_REPLICA_LABELS.into_iter().filter(|_| !used.is_empty());
-        defaults.filter(|name| !used.iter().any(|used| used == name))
-    }
-
-    /// A notice for each of those in which these series differ.
-    pub(super) fn replica_notices(&self, parts: &[PackedSeries]) -> Vec<Notice> {
-        let differing = self.unused_replica_labels().filter(|name| differ_in(parts.iter(), name));
-        differing.map(|label| Notice::NotDeduplicated { label: label.to_owned() }).collect()
-    }
+/// A notice for each of those labels in which these series differ.
+pub(crate) fn not_deduplicated(parts: &[PackedSeries], rules: &LabelRules) -> Vec<Notice> {
+    let differing = unused_replica_labels(rules).filter(|name| differ_in(parts, name));
+    differing.map(|label| Notice::NotDeduplicated { label: label.to_owned() }).collect()
 }
 
 #[cfg(test)]

@@ -8,13 +8,13 @@ use crate::tenants::fair_budget::Payer;
 
 /// Who pays for the read of a peer with these matchers on the tenant. The last one is the scope's
 /// own, so that no query can make another tenant pay.
-pub(super) fn payer_of(tenants: &[LabelMatcher]) -> Payer {
+pub(crate) fn payer_of(tenants: &[LabelMatcher]) -> Payer {
     let last = tenants.last().filter(|last| op_of(last.op) == Some(MatchOp::Equal))?;
     TenantName::new(&last.value).ok()
 }
 
 /// The number that stands for an operator in messages between nodes.
-pub(super) fn op_number(op: MatchOp) -> u32 {
+pub(crate) fn op_number(op: MatchOp) -> u32 {
     match op {
         MatchOp::Equal => 0,
         MatchOp::NotEqual => 1,
@@ -24,7 +24,7 @@ pub(super) fn op_number(op: MatchOp) -> u32 {
 }
 
 /// The inverse of [`op_number`].
-pub(super) fn op_of(number: u32) -> Option<MatchOp> {
+pub(crate) fn op_of(number: u32) -> Option<MatchOp> {
     [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex]
         .get(usize::try_from(number).ok()?)
         .copied()
@@ -35,7 +35,7 @@ mod tests {
     use proto::Matcher;
 
     use super::*;
-    use crate::read::convert::matchers_out;
+    use crate::read::sources::convert::matchers_out;
 
     #[test]
     fn the_only_tenant_of_a_reader_pays_also_at_peers() {

@@ -8,18 +8,16 @@ use serde::{Deserialize, Serialize};
 use storage::shards::{ShardFilter, Shards};
 use storage::{PackedSeries, Selection};
 
+use super::{Completeness, LabelRules, ReadError};
 use crate::codes::Code;
-use crate::read::ReadError;
-use crate::read::shown::LabelRules;
-use crate::read::sources::Completeness;
 
 /// The error of a read whose series may have to be merged with those of other shards.
-pub(super) const SERIES_MAY_MERGE: &str = "series on different nodes may have to be merged, because \
+pub(crate) const SERIES_MAY_MERGE: &str = "series on different nodes may have to be merged, because \
     of a custom replica label, a sent tenant label or an external label";
 
 /// The shards that one read of a leg is about, and what is known about their replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Share {
+pub(crate) struct Share {
     pub shards: Shards,
     pub copies: BTreeSet<NodeId>,
     pub empty: BTreeMap<NodeId, Empty>,
@@ -28,14 +26,14 @@ pub(super) struct Share {
 /// A node's response that it has no series of the leg in these shards. It was given after the query
 /// began, so it counts as the response to a select.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(in crate::read) struct Empty {
+pub(crate) struct Empty {
     pub completeness: Completeness,
     pub restarted_ms: i64,
 }
 
 /// A [`Share`] that is being read.
 #[derive(Debug)]
-pub(in crate::read) struct Sharded {
+pub(crate) struct Sharded {
     pub filter: ShardFilter,
     /// The nodes with the other copies, which the read should skip if it can.
     pub copies: BTreeSet<NodeId>,
@@ -43,18 +41,18 @@ pub(in crate::read) struct Sharded {
 }
 
 impl Sharded {
-    pub(super) fn new(share: Share, cluster_seed: u64) -> Sharded {
+    pub(crate) fn new(share: Share, cluster_seed: u64) -> Sharded {
         let Share { shards, copies, empty } = share;
         Sharded { filter: ShardFilter::new(shards, cluster_seed), copies, empty }
     }
 
     /// A merged block gives its series other labels, and nodes learn of it at different times.
-    pub(in crate::read) fn check_selection(&self, selection: &Selection) -> Result<(), ReadError> {
+    pub(crate) fn check_selection(&self, selection: &Selection) -> Result<(), ReadError> {
         if selection.except_blocks.is_empty() { Ok(()) } else { Err(may_merge()) }
     }
 
     /// Fails if one of these series may show with the same labels as one with another key.
-    pub(in crate::read) fn check_labels(
+    pub(crate) fn check_labels(
         &self,
         parts: &[PackedSeries],
         rules: &LabelRules,

@@ -6,28 +6,27 @@ use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
-use cluster::ClusterState;
 use futures::future::BoxFuture;
 use journal::Blocking;
 use parking_lot::Mutex;
-use proto::{NodeId, TenantName};
+use proto::NodeId;
 use query::{Memory, SourceError};
 use storage::{Budget, SharedMemory, StorageError};
 use tokio::sync::Notify;
 
+use super::ReadError;
+use super::calls::Calls;
 use super::costs::Costs;
-use super::distributed::Sharded;
-use super::endpoints::Reachable;
-use super::hiding::Staged;
 use super::notices::{Notice, Notices};
-use super::peers::calls::Calls;
-use super::{Across, ReadError, TenantScope};
+use super::shards::Sharded;
 use crate::tenants::cpu_quota::{CpuAccount, CpuQuota, CpuQuotas};
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
-use crate::tenants::label_policy::LabelPolicy;
 use crate::threads::{CpuTime, giving_way};
 use crate::tracking::Metered;
 
+/// Most series, or strings, that are merged or written on the thread that serves the request; more
+/// would hold up other requests.
+pub const MERGED_AT_ONCE_MAX: usize = 512;
 /// Memory of a decoded sample: its time and value, and a copy of them while copies of a series are
 /// merged.
 const DECODED_SAMPLE_BYTES: usize = 32;
@@ -44,9 +43,9 @@ pub struct QuerySlot {
     pub budget: Arc<Budget>,
     /// The CPU that the work may use, if that is limited.
     pub cpu: Option<Arc<CpuQuota>>,
-    pub(super) calls: Calls,
+    pub(crate) calls: Calls,
     /// Set if its reads are limited to some shards of series.
-    pub(super) sharded: Option<Arc<Sharded>>,
+    pub(crate) sharded: Option<Arc<Sharded>>,
     query: Arc<Query>,
     /// Most series of a selection, and the most samples of one series so far.
     series: AtomicUsize,
@@ -68,20 +67,8 @@ struct Query {
     /// Whether all of its work is polled on the pool.
     is_on_pool: AtomicBool,
     notices: Mutex<Notices>,
-    /// Whether a partial response may lack only samples that are lost.
-    accepts_only_losses: AtomicBool,
-    /// For a rule group with `source_tenants`, its own tenant and what it reads.
-    across: OnceLock<(TenantScope, Across)>,
     /// Nodes that have failed or were too slow.
     missed: Mutex<BTreeSet<NodeId>>,
-    /// Set if the reader may see only some series. [`super::Fanout`] is public and cannot have it.
-    policy: OnceLock<LabelPolicy>,
-    /// The only tenant of a query whose series get no tenant label.
-    implied_tenant: OnceLock<TenantName>,
-    staged: OnceLock<Staged>,
-    first_state: OnceLock<Arc<ClusterState>>,
-    /// Set if the query reads other stores too.
-    reachable: OnceLock<Reachable>,
     /// Set if the reader has asked for statistics.
     costs: OnceLock<Mutex<Costs>>,
     cpu_time: CpuTime,
@@ -93,7 +80,7 @@ struct Query {
 
 /// Memory beyond what comes with a slot.
 #[derive(Debug)]
-pub(super) struct Extra {
+pub(crate) struct Extra {
     shared: Arc<FairBudget>,
     payer: Payer,
     held: Mutex<Option<Held>>,
@@ -102,7 +89,7 @@ pub(super) struct Extra {
 }
 
 impl Extra {
-    pub(super) fn new(shared: Arc<FairBudget>, payer: Payer) -> Extra {
+    pub(crate) fn new(shared: Arc<FairBudget>, payer: Payer) -> Extra {
         Extra { shared, payer, held: Mutex::new(None), is_for_response: AtomicBool::new(false) }
     }
 
@@ -149,7 +136,7 @@ impl Default for QuerySlot {
 }
 
 impl QuerySlot {
-    pub(super) fn new(
+    pub(crate) fn new(
         places: Vec<Held>,
         budget: Budget,
         cpu: Option<Arc<CpuQuota>>,
@@ -161,72 +148,13 @@ impl QuerySlot {
         QuerySlot::of(query.into(), budget, cpu)
     }
 
-    pub(super) fn restrict(&self, policy: LabelPolicy) {
-        self.query.policy.get_or_init(|| policy);
-    }
-
-    pub(super) fn policy(&self) -> Option<&LabelPolicy> {
-        self.query.policy.get()
-    }
-
-    pub(super) fn imply(&self, tenant: TenantName) {
-        self.query.implied_tenant.get_or_init(|| tenant);
-    }
-
-    pub(super) fn implied_tenant(&self) -> Option<&TenantName> {
-        self.query.implied_tenant.get()
-    }
-
-    pub(super) fn stage(&self, staged: Staged) {
-        self.query.staged.get_or_init(|| staged);
-    }
-
-    pub(super) fn staged(&self) -> Option<&Staged> {
-        self.query.staged.get()
-    }
-
-    /// The state that the query's first call has passed.
-    pub(super) fn first_state(&self, newest: &Arc<ClusterState>) -> &Arc<ClusterState> {
-        self.query.first_state.get_or_init(|| newest.clone())
-    }
-
-    pub(super) fn reach(&self, reachable: Reachable) {
-        self.query.reachable.get_or_init(|| reachable);
-    }
-
-    /// Other stores know no shards, so a query that needs them is not distributed.
-    pub(super) fn reachable(&self) -> Option<&Reachable> {
-        self.query.reachable.get().filter(|_| self.sharded.is_none())
-    }
-
-    pub(super) fn set_across(&self, owner: TenantScope, across: Across) {
-        self.query.across.get_or_init(|| (owner, across));
-    }
-
-    /// The tenant of a rule group with `source_tenants`.
-    pub(super) fn owner_across(&self) -> Option<&TenantScope> {
-        self.query.across.get().map(|(owner, _)| owner)
-    }
-
-    pub(super) fn is_of_sources(&self) -> bool {
-        matches!(self.query.across.get(), Some((_, Across::Sources(_))))
-    }
-
-    pub(super) fn accept_only_losses(&self) {
-        self.query.accepts_only_losses.store(true, Ordering::Relaxed);
-    }
-
-    pub(super) fn accepts_only_losses(&self) -> bool {
-        self.query.accepts_only_losses.load(Ordering::Relaxed)
-    }
-
     /// For work that needs no slot.
     pub fn within(budget: Budget) -> QuerySlot {
         QuerySlot::of(Query { workers: 1, ..Query::default() }.into(), budget, None)
     }
 
     /// The slot of a piece of the query. Its memory is given back when its work has ended.
-    pub(super) fn part(&self, bytes_max: u64) -> QuerySlot {
+    pub(crate) fn part(&self, bytes_max: u64) -> QuerySlot {
         let budget = self.budget.part_within(bytes_max);
         let part = QuerySlot::of(self.query.clone(), budget, self.cpu.clone());
         QuerySlot { sharded: self.sharded.clone(), ..part }
@@ -266,7 +194,7 @@ impl QuerySlot {
 
     /// Runs all work of the read on the pool. While the read is small its steps stay on one
     /// thread: to wake another one would cost more than they do.
-    pub(super) async fn run_all<T: Send + 'static>(
+    pub(crate) async fn run_all<T: Send + 'static>(
         self: &Arc<QuerySlot>,
         blocking: &Blocking,
         work: BoxFuture<'static, T>,
@@ -276,52 +204,57 @@ impl QuerySlot {
     }
 
     /// Whether the read has used next to no memory so far.
-    pub(super) fn is_small(&self) -> bool {
+    pub(crate) fn is_small(&self) -> bool {
         self.budget.limit() - self.budget.left() < self.small_bytes_max()
     }
 
-    pub(super) fn small_bytes_max(&self) -> u64 {
+    /// Whether work on so many series holds up no other request, and escapes no CPU quota.
+    pub(crate) fn may_compute_inline(&self, series: usize) -> bool {
+        self.cpu.is_none() && series <= MERGED_AT_ONCE_MAX
+    }
+
+    pub(crate) fn small_bytes_max(&self) -> u64 {
         SMALL_BYTES_MAX.min(self.budget.limit() / 64)
     }
 
-    pub(super) fn set_piece(&self, is_piece: bool) {
+    pub(crate) fn set_piece(&self, is_piece: bool) {
         self.is_piece.store(is_piece, Ordering::Relaxed);
     }
 
     /// Whether its reads find only some of the query's input.
-    pub(super) fn is_piece(&self) -> bool {
+    pub(crate) fn is_piece(&self) -> bool {
         self.sharded.is_some() || self.is_piece.load(Ordering::Relaxed)
     }
 
     /// Records that a source had no memory for the read.
-    pub(super) fn note_refusal(&self) {
+    pub(crate) fn note_refusal(&self) {
         self.was_refused.store(true, Ordering::Relaxed);
     }
 
     /// Whether any of its work was refused memory, here or on a peer.
-    pub(super) fn lacked_memory(&self) -> bool {
+    pub(crate) fn lacked_memory(&self) -> bool {
         self.was_refused.load(Ordering::Relaxed) || self.budget.has_refused()
     }
 
     /// Records nodes that failed or were too slow, so that further reads do not wait for them.
-    pub(super) fn note_missed(&self, nodes: impl IntoIterator<Item = NodeId>) {
+    pub(crate) fn note_missed(&self, nodes: impl IntoIterator<Item = NodeId>) {
         self.query.missed.lock().extend(nodes);
     }
 
-    pub(super) fn has_missed(&self, node: NodeId) -> bool {
+    pub(crate) fn has_missed(&self, node: NodeId) -> bool {
         self.query.missed.lock().contains(&node)
     }
 
-    pub(super) fn missed(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn missed(&self) -> BTreeSet<NodeId> {
         self.query.missed.lock().clone()
     }
 
     /// Begins to record what the query costs.
-    pub(super) fn count_costs(&self) {
+    pub(crate) fn count_costs(&self) {
         self.query.costs.get_or_init(Mutex::default);
     }
 
-    pub(super) fn costs(&self) -> Option<&Mutex<Costs>> {
+    pub(crate) fn costs(&self) -> Option<&Mutex<Costs>> {
         self.query.costs.get()
     }
 
@@ -337,18 +270,18 @@ impl QuerySlot {
         })
     }
 
-    pub(super) fn add_cpu_time_elsewhere(&self, nanoseconds: u64) {
+    pub(crate) fn add_cpu_time_elsewhere(&self, nanoseconds: u64) {
         self.query.cpu_time_elsewhere.fetch_add(nanoseconds, Ordering::Relaxed);
     }
 
     /// Counts the CPU time for the payer when all work has ended.
-    pub(super) fn count_cpu_in(&self, quotas: &CpuQuotas, payer: &Payer) {
+    pub(crate) fn count_cpu_in(&self, quotas: &CpuQuotas, payer: &Payer) {
         self.query.account.get_or_init(|| quotas.account(payer, &self.query.cpu_time));
     }
 
     /// Polls a read on the pool. A read that waits takes no thread. Once it has
     /// begun, no quota slows it down: it may hold requests to the bucket that others wait for.
-    pub(super) async fn poll_on<T: Send + 'static>(
+    pub(crate) async fn poll_on<T: Send + 'static>(
         self: &Arc<QuerySlot>,
         blocking: &Blocking,
         mut future: BoxFuture<'static, T>,
@@ -373,7 +306,7 @@ impl QuerySlot {
     }
 
     /// The tenant whose CPU quota peers charge for this read; "" for none.
-    pub(super) fn cpu_payer(&self) -> String {
+    pub(crate) fn cpu_payer(&self) -> String {
         self.cpu.as_ref().map_or_else(String::new, |cpu| cpu.tenant.as_str().to_owned())
     }
 
@@ -405,7 +338,7 @@ impl QuerySlot {
         Ok(self.budget.take(more as u64)?)
     }
 
-    pub(super) fn note(&self, notices: impl IntoIterator<Item = Notice>) {
+    pub(crate) fn note(&self, notices: impl IntoIterator<Item = Notice>) {
         for notice in notices {
             self.query.notices.lock().add(notice);
         }

@@ -1,8 +1,8 @@
-//! The sources of a read: this node, its peers and the bucket; and the rings that say who must be
-//! asked.
+//! The traits of the sources: this node, its peers, the bucket, and the view of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -21,10 +21,50 @@ use storage::shards::ShardFilter;
 use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
-pub use super::views::ClusterViews;
 use super::{Budget, QuerySlot, ReadError};
 
-pub(super) const NO_HEAD_PAGES: &str = "its build cannot list the series in memory";
+pub(crate) const NO_HEAD_PAGES: &str = "its build cannot list the series in memory";
+
+/// All sources of a node.
+#[derive(Clone)]
+pub struct Sources {
+    /// This node.
+    pub local: Arc<dyn LocalReplica>,
+    /// Its peers.
+    pub remote: Arc<dyn RemoteReplicas>,
+    /// The bucket, if this node reads it.
+    pub bucket: Option<Arc<dyn BucketReader>>,
+    /// The last answer needed the bucket for samples before this time, milliseconds. The next one
+    /// asks the bucket for as much at once, without waiting for the nodes.
+    pub bucket_until_ms: Arc<AtomicI64>,
+    /// The cluster's rings and members.
+    pub views: Arc<dyn Views>,
+}
+
+/// What readers may know of the sources. Only `fetch/replicas.rs` reads their data.
+impl Sources {
+    pub(crate) fn workers(&self) -> Workers {
+        self.local.workers()
+    }
+
+    /// See [`BucketReader::list_version`]; `None` if this node reads no bucket.
+    pub(crate) fn list_version(&self) -> Option<(i64, u64)> {
+        self.bucket.as_ref().map(|bucket| bucket.list_version())
+    }
+
+    pub(crate) fn has_lost_list(&self) -> bool {
+        self.bucket.as_ref().is_some_and(|bucket| bucket.has_lost_list())
+    }
+
+    /// See [`BucketReader::times_of`].
+    pub(crate) fn bucket_times(&self, of: &Selection, share: BucketShare) -> Option<TimeRange> {
+        self.bucket.as_ref()?.times_of(of, share)
+    }
+
+    pub(crate) fn with_bucket_if(&self, is_read: bool) -> Sources {
+        Sources { bucket: self.bucket.clone().filter(|_| is_read), ..self.clone() }
+    }
+}
 
 /// A range of times, milliseconds since the Unix epoch, both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +82,7 @@ impl TimeRange {
     pub const TIMELESS: TimeRange = TimeRange { start_ms: i64::MAX, end_ms: i64::MAX };
 
     /// The times whose samples a selection needs. Exemplars, like metadata, need none.
-    pub(super) fn of_samples(selection: &Selection) -> TimeRange {
+    pub(crate) fn of_samples(selection: &Selection) -> TimeRange {
         let Selection { start_ms, end_ms, exemplars, .. } = *selection;
         if exemplars { TimeRange::TIMELESS } else { TimeRange { start_ms, end_ms } }
     }
@@ -132,6 +172,17 @@ pub struct MetadataSelection {
     pub page_bytes: u64,
     /// Pays for each entry before it is copied.
     pub budget: Option<Arc<Budget>>,
+}
+
+impl MetadataSelection {
+    /// All families of the tenants that match, on one page.
+    pub fn of(tenants: Vec<Matcher>) -> MetadataSelection {
+        MetadataSelection { tenants, family: None, after: None, page_bytes: u64::MAX, budget: None }
+    }
+
+    pub(crate) fn takes_tenant(&self, tenant: &TenantName) -> bool {
+        self.tenants.iter().all(|matcher| matcher.matches(tenant.as_str()))
+    }
 }
 
 /// Metadata in order of tenants and families.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use proto::{MatchOp, Matcher, NodeId};
 use storage::Selection;
 
-use super::fanout::Fanout;
+use super::ReadContext;
 
 /// Whether a matcher is `own`, or has its value in a list such as `(a|b)`.
 fn includes(matcher: &Matcher, own: &Matcher) -> bool {
@@ -16,14 +16,15 @@ fn includes(matcher: &Matcher, own: &Matcher) -> bool {
             && listed.any(|value| value.replace('\\', "") == own.value())
 }
 
-impl Fanout {
+impl ReadContext {
     /// Splits matchers as the reader's scope does, without the tenants that are being deleted.
-    pub(super) fn split(&self, matchers: &[Matcher]) -> (Vec<Matcher>, Vec<Matcher>) {
-        let (tenants, labels) = match self.slot.implied_tenant() {
-            None => self.scope.split(&self.tenant_label, matchers),
+    pub(crate) fn split(&self, matchers: &[Matcher]) -> (Vec<Matcher>, Vec<Matcher>) {
+        let tenant_label = &self.request.labels.tenant_label;
+        let (tenants, labels) = match self.request.implied_tenant() {
+            None => self.request.scope.split(tenant_label, matchers),
             // Dashboards that name the tenant keep working. Other matchers see the sent label.
             Some(tenant) => {
-                let own = Matcher::equal(&self.tenant_label, tenant.as_str());
+                let own = Matcher::equal(tenant_label, tenant.as_str());
                 let others = matchers.iter().filter(|it| !includes(it, &own)).cloned().collect();
                 (vec![own], others)
             }
@@ -33,12 +34,12 @@ impl Fanout {
 
     /// The matchers on the tenant for one node; `None` is this one. A node that was away may still
     /// have a tenant whose name is in use again.
-    pub(super) fn tenants_at(&self, node: Option<NodeId>, tenants: &[Matcher]) -> Vec<Matcher> {
+    pub(crate) fn tenants_at(&self, node: Option<NodeId>, tenants: &[Matcher]) -> Vec<Matcher> {
         self.without(self.sources.views.tenants_to_clear(node), tenants.to_vec())
     }
 
     /// The same for a selection.
-    pub(super) fn selection_at<'s>(
+    pub(crate) fn selection_at<'s>(
         &self,
         node: Option<NodeId>,
         selection: &'s Selection,
@@ -52,9 +53,9 @@ impl Fanout {
     }
 
     /// The new matchers go first: the last one says who pays for a read.
-    pub(super) fn without(&self, hidden: Vec<String>, mut tenants: Vec<Matcher>) -> Vec<Matcher> {
+    pub(crate) fn without(&self, hidden: Vec<String>, mut tenants: Vec<Matcher>) -> Vec<Matcher> {
         let others = hidden.iter().map(|tenant| {
-            Matcher::new(&self.tenant_label, MatchOp::NotEqual, tenant)
+            Matcher::new(&self.request.labels.tenant_label, MatchOp::NotEqual, tenant)
                 .expect("only regular expressions can fail")
         });
         tenants.splice(0..0, others);

@@ -20,11 +20,10 @@ use super::samples::{
     RESERVED_SAMPLES_MAX, Replica, Wanted, decode, forget_hints, is_ascending, read_raw,
 };
 use super::shortcuts::run_length_max;
-use super::sources::TimeRange;
-use super::{Notice, QuerySlot, ReadError};
+use crate::read::context::{Notice, QuerySlot, ReadError, TimeRange};
 use windows::{Chosen, Share, Windows};
 
-pub(super) use rates::read_for_rate;
+pub(crate) use rates::read_for_rate;
 
 /// What the samples are read for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

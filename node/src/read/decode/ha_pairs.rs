@@ -8,7 +8,6 @@
 
 mod counters;
 pub mod ends;
-mod evidence;
 mod gaps;
 pub mod ranges;
 pub mod windows;
@@ -18,7 +17,7 @@ use query::{Aggregate, Columns};
 
 use super::samples::Wanted;
 use super::shortcuts::{regular_length, run_length_max};
-use super::sources::TimeRange;
+use crate::read::context::TimeRange;
 use counters::Counter;
 
 /// The scrape interval if each server has one sample.

@@ -19,11 +19,10 @@ use storage::chunk::{
 use super::downsampled::{Downsampled, Reading, read_downsampled, read_for_rate};
 use super::ha_pairs::ends::{Copies, Family, SERVERS_MAX};
 use super::ha_pairs::{follow_one, has_every_scrape, with_ends};
-use super::sources::TimeRange;
-use super::{Notice, QuerySlot, ReadError};
+use crate::read::context::{Notice, QuerySlot, ReadError, TimeRange};
 
 /// Room that is made ahead of decoding, before any budget counts it.
-pub(super) const RESERVED_SAMPLES_MAX: usize = 16 << 10;
+pub(crate) const RESERVED_SAMPLES_MAX: usize = 16 << 10;
 
 /// Appends the samples of one series within a time range, in strictly ascending order of time. The
 /// chunks are sorted by their first timestamp and may overlap. If copies of a sample differ,
@@ -69,7 +68,7 @@ pub fn read_copies<'c>(
 
 /// [`read_copies`] for a query. A counter does not fall by rounding, nor because two senders
 /// write it; see [`leveled`] and [`interleaved`].
-pub(super) fn read_wanted<'c>(
+pub(crate) fn read_wanted<'c>(
     chunks: impl Iterator<Item = ChunkView<'c>>,
     wanted: &Wanted,
     slot: &QuerySlot,
@@ -104,12 +103,12 @@ fn level(counter: &mut [f64]) -> bool {
 }
 
 /// Whether any value is a stale marker.
-pub(super) fn has_marker(values: &[f64]) -> bool {
+pub(crate) fn has_marker(values: &[f64]) -> bool {
     values.iter().fold(false, |any, value| any | value.is_nan())
         && values.iter().any(|value| is_stale(*value))
 }
 
-pub(super) fn is_ascending(times: &[i64]) -> bool {
+pub(crate) fn is_ascending(times: &[i64]) -> bool {
     // Vectors can do this on each processor. Times that are not negative cannot overflow.
     let gaps = times.array_windows().map(|[a, b]| a | b | b.wrapping_sub(*a).wrapping_sub(1));
     gaps.fold(0, |all, gap| all | gap) >= 0 || times.is_sorted_by(|a, b| a < b)
@@ -126,14 +125,14 @@ fn change_hints(columns: &mut Columns, range: Range<usize>, from: Hint, to: Hint
 }
 
 /// For the histograms from `start` on, which get other neighbours than those in their chunks.
-pub(super) fn forget_hints(columns: &mut Columns, start: usize) {
+pub(crate) fn forget_hints(columns: &mut Columns, start: usize) {
     if !columns.histograms.is_empty() {
         change_hints(columns, start..columns.len(), Hint::NotReset, Hint::Unknown);
     }
 }
 
 /// Appends the samples of a chunk within a time range.
-pub(super) fn decode(
+pub(crate) fn decode(
     chunk: ChunkView<'_>,
     times: TimeRange,
     columns: &mut Columns,
@@ -198,7 +197,7 @@ pub fn read_replicas(
 }
 
 /// Appends only the raw samples.
-pub(super) fn read_raw(
+pub(crate) fn read_raw(
     replicas: &[Replica<'_>],
     wanted: &Wanted,
     slot: &QuerySlot,
@@ -209,7 +208,7 @@ pub(super) fn read_raw(
     follow_replicas(&Vec::from_iter(raw), wanted, slot, columns)
 }
 
-pub(super) fn follow_replicas(
+pub(crate) fn follow_replicas(
     replicas: &[Replica<'_>],
     wanted: &Wanted,
     slot: &QuerySlot,
@@ -256,7 +255,7 @@ fn follow_unsurveyed(
 }
 
 /// [`read_replicas`] for raw samples without stale markers. Mostly the first server is enough.
-pub(super) fn read_steady(
+pub(crate) fn read_steady(
     replicas: &[Replica<'_>],
     wanted: &Wanted,
     slot: &QuerySlot,
@@ -276,7 +275,7 @@ pub(super) fn read_steady(
 }
 
 /// Appends a series that has stale markers only at `ends_ms`.
-pub(super) fn follow_with_ends(
+pub(crate) fn follow_with_ends(
     samples: &[Columns],
     ends_ms: &[i64],
     wanted: &Wanted,
@@ -316,7 +315,7 @@ fn follow_all(
 }
 
 /// The samples of each server.
-pub(super) fn read_each(
+pub(crate) fn read_each(
     replicas: &[Replica<'_>],
     wanted: &Wanted,
     slot: &QuerySlot,

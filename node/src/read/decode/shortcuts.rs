@@ -14,7 +14,7 @@ thread_local!(static ARE_OFF: std::cell::Cell<bool> = const { std::cell::Cell::n
 /// Most samples in one run. Without a limit, a long run of one copy would be searched again at each
 /// irregular sample of another.
 #[inline]
-pub(super) fn run_length_max() -> usize {
+pub(crate) fn run_length_max() -> usize {
     #[cfg(test)]
     if ARE_OFF.get() {
         return 0;
@@ -24,7 +24,7 @@ pub(super) fn run_length_max() -> usize {
 
 /// How many of some samples, from the first on, are finite and follow their predecessors at such a
 /// distance. The first one must have a predecessor.
-pub(super) fn regular_length(
+pub(crate) fn regular_length(
     samples: &Columns,
     some: Range<usize>,
     distances_ms: RangeInclusive<i64>,
@@ -50,7 +50,7 @@ pub(super) fn regular_length(
 
 /// Reads without any runs.
 #[cfg(test)]
-pub(super) fn without_runs<T>(read: impl FnOnce() -> T) -> T {
+pub(crate) fn without_runs<T>(read: impl FnOnce() -> T) -> T {
     ARE_OFF.set(true);
     let result = read();
     ARE_OFF.set(false);

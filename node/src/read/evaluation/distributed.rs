@@ -9,8 +9,6 @@ mod coordinator;
 mod delegating;
 mod evaluator;
 mod history;
-mod locating;
-mod sharded;
 mod task;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,15 +25,12 @@ use query::{Plan, QueryError, QueryResult};
 use storage::shards::ShardSet;
 use tokio::time::Instant;
 
-use super::peers::ReadsClient;
-use super::restarts::Restarts;
 use super::workspace::QuerySpace;
 use crate::metrics::Metrics;
+use crate::read::sources::peers::ReadsClient;
+use crate::read::sources::restarts::Restarts;
 use coordinator::{Coordinator, Stopped};
 pub(crate) use evaluator::{EvaluateStream, Evaluator, evaluate};
-pub(super) use locating::Search;
-pub(super) use sharded::Sharded;
-pub(crate) use task::{unversioned, versioned};
 
 /// A query that needs less memory is quicker on one node.
 const SMALL_BYTES_MAX: u64 = 2 << 20;
@@ -92,7 +87,7 @@ impl Outcomes {
 }
 
 /// Evaluates a query, on several nodes if that pays. `finish` gets the result on the pool.
-pub(super) async fn run<T: Send + 'static>(
+pub(crate) async fn run<T: Send + 'static>(
     plan: Plan,
     space: &QuerySpace,
     finish: impl FnOnce(QueryResult) -> T + Send + 'static,
@@ -132,7 +127,7 @@ pub(super) async fn run<T: Send + 'static>(
     // The same text may be large again for other times.
     if was_large && is_small {
         distributor.outcomes.forget(key);
-    } else if space.fanout.deadline > began + TIMEOUT_MIN {
+    } else if space.context().deadline > began + TIMEOUT_MIN {
         let until = Instant::now() + RETRY_AFTER;
         distributor.outcomes.set(key, Outcome::Alone { reason, until });
     }
@@ -158,11 +153,11 @@ fn distributor_for<'s>(
     let state = distributor.cluster.state();
     if state.members.len() < 2 {
         Err("the cluster has one node")
-    } else if space.fanout.slot.owner_across().is_some() {
+    } else if space.request().across.is_some() {
         Err("it is a rule across tenants")
-    } else if space.fanout.slot.policy().is_some() {
+    } else if space.request().policy.is_some() {
         Err("selectors restrict the user")
-    } else if space.fanout.slot.reachable().is_some_and(|stores| {
+    } else if space.pipeline.endpoints().is_some_and(|stores| {
         plan.requests().iter().any(|request| stores.may_have(&space.covering(request)))
     }) {
         Err("it reads endpoints")
@@ -176,14 +171,19 @@ fn distributor_for<'s>(
 }
 
 fn explain(space: &QuerySpace, reason: Option<&'static str>) {
-    if let Some(costs) = space.fanout.slot.costs() {
+    if let Some(costs) = space.slot().costs() {
         costs.lock().not_distributed = reason;
     }
 }
 
 /// Equal for the queries of one text and the same tenants, if their ranges are about equally long.
 fn key_of(plan: &Plan, space: &QuerySpace) -> u64 {
-    let tenants = BTreeSet::from_iter(space.fanout.scope.named());
+    let tenants = BTreeSet::from_iter(space.request().scope.named());
     let range = plan.grid().end_ms().abs_diff(plan.grid().start_ms).checked_ilog2();
-    FixedHasher::default().hash_one((tenants, plan.query(), range, &space.fanout.replica_labels))
+    FixedHasher::default().hash_one((
+        tenants,
+        plan.query(),
+        range,
+        &space.request().labels.replica_labels,
+    ))
 }

@@ -16,7 +16,7 @@ use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
 use self::senders::{Sender, Senders};
-use super::ha_pairs::ends::is_presumed_end;
+use crate::read::decode::ha_pairs::ends::is_presumed_end;
 
 mod senders;
 #[cfg(test)]
@@ -118,7 +118,7 @@ struct Silent {
 /// What the pieces of a query have shown about its senders. A series and the proof that its sender
 /// has moved on may be in different pieces.
 #[derive(Default, Serialize, Deserialize)]
-pub(super) struct Evidence {
+pub(crate) struct Evidence {
     metrics: BTreeMap<String, Progress>,
     silent: Vec<Silent>,
     /// The labels that all silent series without labels of their own have.
@@ -137,7 +137,7 @@ pub(super) struct Evidence {
 
 impl Evidence {
     /// Adds a whole query or a piece.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         plan: &Plan,
         selected: &Selected,
@@ -224,7 +224,7 @@ impl Evidence {
     }
 
     /// Adds what other pieces have shown.
-    pub(super) fn merge(&mut self, other: Evidence) {
+    pub(crate) fn merge(&mut self, other: Evidence) {
         other.metrics.iter().for_each(|(metric, more)| self.add_progress(metric, *more));
         self.returned.extend(other.returned);
         self.outages.extend(other.outages);
@@ -253,11 +253,11 @@ impl Evidence {
     }
 
     /// About how much memory it takes, without labels.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.senders.bytes() + size_of_val(self.silent.as_slice())
     }
 
-    pub(super) fn punctuality(self) -> Punctuality {
+    pub(crate) fn punctuality(self) -> Punctuality {
         let Evidence {
             metrics,
             mut silent,
@@ -334,7 +334,7 @@ fn each_series<'s>(
 
 /// After a failed scrape of one server, a series of an HA pair gets a stale marker for the time at
 /// which the other server would be overdue. It has not ended: real markers replace the next sample.
-pub(super) fn drop_presumed_end(columns: &mut Columns) {
+pub(crate) fn drop_presumed_end(columns: &mut Columns) {
     if let [.., value, marker] = columns.values[..]
         && let [.., value_ms, marker_ms] = columns.timestamps[..]
         && is_stale(marker)
@@ -377,14 +377,14 @@ fn metric_of<'n>(labels: &[PairId], names: &'n Interner) -> &'n str {
 }
 
 /// The pieces of a query do not share a dictionary, so this hashes the texts.
-pub(super) fn hash_of<'l>(pairs: impl Iterator<Item = (&'l str, &'l str)>) -> u64 {
+pub(crate) fn hash_of<'l>(pairs: impl Iterator<Item = (&'l str, &'l str)>) -> u64 {
     let mut hasher = FixedHasher::default().build_hasher();
     pairs.for_each(|pair| pair.hash(&mut hasher));
     hasher.finish()
 }
 
 /// When the next sample is due; `None` after a stale marker or a single sample.
-pub(super) fn due_ms(columns: &Columns) -> Option<i64> {
+pub(crate) fn due_ms(columns: &Columns) -> Option<i64> {
     let last = columns.len().checked_sub(1).filter(|last| !is_stale(columns.values[*last]))?;
     Some(columns.timestamps[last] + interval_ms(columns, last)?)
 }

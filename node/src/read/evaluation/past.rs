@@ -12,8 +12,8 @@ use storage::Budget;
 
 use super::late::{DueTimes, RuleRead, drop_presumed_end, due_ms, hash_of};
 use super::rule_queries::view::RuleView;
-use super::sources::TimeRange;
-use super::{Notice, QuerierError, ReadError, RunningQuery};
+use super::{QuerierError, RunningQuery};
+use crate::read::context::{Notice, ReadError, TimeRange};
 
 pub(crate) type StoredSeries = BTreeMap<Labels, StoredTimes>;
 
@@ -105,7 +105,7 @@ impl RunningQuery<'_> {
             latest_only: false,
         };
         let names = Dictionary::new();
-        let view = RuleView(&self.fanout);
+        let view = RuleView(&self.pipeline);
         let set =
             self.read(async { view.select(&request, &names).await.map_err(QueryError::from) });
         let set = set.await?;

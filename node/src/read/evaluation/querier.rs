@@ -12,14 +12,17 @@ use query::pieces::Splitting;
 use tokio::time::{Instant, timeout_at};
 
 use super::distributed::Distributor;
-use super::endpoints::{Endpoints, Reach};
 use super::running::unless_canceled;
 use super::workspace::Settings;
-use super::{
-    Admission, Fanout, QuerierError, QuerySlot, RunningQuery, Sources, Staged, TenantScope,
-};
+use super::{QuerierError, RunningQuery};
 use crate::config::QueryConfig;
 use crate::metrics::{Metrics, Reason};
+use crate::read::context::{
+    Across, Admission, LabelRules, PartialResponse, QuerySlot, Reach, ReadContext, ReaderRequest,
+    Sources, Staged, TenantScope,
+};
+use crate::read::select::Pipeline;
+use crate::read::sources::endpoints::Endpoints;
 use crate::tenants::label_policy::{LabelPolicy, Restriction};
 use crate::tenants::limits_file::Limits;
 use crate::tenants::query_limits::{QueryLimits, TenantSlots};
@@ -78,15 +81,10 @@ pub struct QueryOptions {
     pub(crate) across: Option<Across>,
     /// Set for the reads of a correction. They must not be distributed.
     pub(crate) staged: Option<Staged>,
-}
-
-/// What a rule group with `source_tenants` reads.
-#[derive(Clone, Debug)]
-pub(crate) enum Across {
-    /// These tenants, with the tenant label as other readers see it.
-    Sources(TenantScope),
-    /// What it has written to its own tenant, with the labels that it gave.
-    Results,
+    /// Without the bucket, a result that needs it counts as incomplete.
+    pub(crate) reads_bucket: bool,
+    /// Whether a result may lack samples that are lost, even without `partial_response`.
+    pub(crate) accepts_losses: bool,
 }
 
 impl QueryOptions {
@@ -157,6 +155,8 @@ impl Querier {
             omits_tenant_label: false,
             across: None,
             staged: None,
+            reads_bucket: true,
+            accepts_losses: false,
         }
     }
 
@@ -177,44 +177,19 @@ impl Querier {
         let slot = unless_canceled(tracked.as_ref(), self.slot(&options.scope, deadline)).await;
         let slot = slot.flatten().inspect_err(|error| tracked.iter().for_each(|it| it.fail(error)));
         let slot = Arc::new(slot?);
-        if let Some(policy) = options.policy.take() {
-            slot.restrict(policy);
-        }
-        if let Some(staged) = options.staged.take() {
-            slot.stage(staged);
-        }
-        if let Some(stores) = self.endpoints.as_ref().and_then(|it| it.reachable(options.reach)) {
-            slot.reach(stores);
-        }
-        if let Some(tenant) = options.scope.payer().filter(|_| options.omits_tenant_label) {
-            slot.imply(tenant);
-        }
         let engine = self.engine_options(&options);
         let settings = self.settings(&options.scope, &slot);
-        let mut scope = options.scope;
-        if let Some(across) = options.across {
-            slot.set_across(scope.clone(), across.clone());
-            if let Across::Sources(sources) = across {
-                scope = sources;
-            }
-        }
-        let fanout = Fanout {
-            sources: self.parts.sources.clone(),
-            scope,
-            tenant_label: self.parts.tenant_label.clone(),
-            replica_labels: options.replica_labels,
-            resolution_max_ms: options.resolution_max_ms,
-            partial_response: options.partial_response,
-            deadline,
-            slot,
-        };
-        self.parts.metrics.begin_query(&fanout.scope.payer());
+        let endpoints = self.endpoints.as_ref().and_then(|it| it.reachable(options.reach));
+        let sources = self.parts.sources.with_bucket_if(options.reads_bucket);
+        let request = Arc::new(self.request(options));
+        let context = ReadContext { request, sources, slot, deadline };
+        self.parts.metrics.begin_query(&context.request.scope.payer());
         let began = Instant::now();
-        tracked.iter().for_each(|tracked| tracked.admit(fanout.slot.clone(), began));
+        tracked.iter().for_each(|tracked| tracked.admit(context.slot.clone(), began));
         let is_refused = AtomicBool::new(false);
         Ok(RunningQuery {
             parts: &self.parts,
-            fanout,
+            pipeline: Pipeline { context, endpoints: endpoints.map(Arc::new) },
             engine,
             settings,
             arrived,
@@ -222,6 +197,29 @@ impl Querier {
             is_refused,
             tracked,
         })
+    }
+
+    fn request(&self, options: QueryOptions) -> ReaderRequest {
+        let QueryParts { sources, tenant_label, .. } = &self.parts;
+        let mut labels = LabelRules::of(tenant_label.clone(), options.replica_labels, sources);
+        labels.hides_tenant = options.omits_tenant_label && options.scope.payer().is_some();
+        labels.keeps_own_name = options.across.is_some();
+        let scope = match &options.across {
+            Some(Across::Sources(tenants)) => tenants.clone(),
+            Some(Across::Results) | None => options.scope.clone(),
+        };
+        ReaderRequest {
+            policy: options.policy,
+            resolution_max_ms: options.resolution_max_ms,
+            partial: match (options.partial_response, options.accepts_losses) {
+                (true, _) => PartialResponse::Accepted,
+                (false, true) => PartialResponse::OnlyLosses,
+                (false, false) => PartialResponse::Refused,
+            },
+            across: options.across.map(|across| (options.scope, across)),
+            staged: options.staged,
+            ..ReaderRequest::new(scope, labels, sources)
+        }
     }
 
     /// Waits for a slot among the queries of the tenants, and then among all that run.

@@ -16,17 +16,19 @@ use query::{Engine, InstantQuery, Plan, QueryError, QueryResult, QueryTimes};
 use tokio::time::Instant;
 
 use super::late::{DueTimes, Evidence, Punctuality, RuleRead};
-use super::notices::{Effect, Notice, Reader};
 use super::running::prepare_error;
 use super::workspace::{QuerySpace, Settings, Totals};
-use super::{Budget, Fanout, QuerierError, RunningQuery, distributed};
+use super::{QuerierError, RunningQuery, distributed};
 use crate::metrics::Metrics;
+use crate::read::context::notices::{Effect, Reader};
+use crate::read::context::{Budget, Notice, ReaderRequest};
+use crate::read::select::Pipeline;
 use crate::tracking::reads::Reads;
 use crate::tracking::{Origin, RULE, Tracked};
 
 #[cfg(test)]
 mod tests;
-pub(super) mod view;
+pub(crate) mod view;
 
 /// No further query of a batch begins after so long: other groups wait for the slot.
 const BATCH_TIME_MAX: Duration = Duration::from_millis(10);
@@ -118,18 +120,6 @@ impl<T> Reply<T> {
 }
 
 impl RunningQuery<'_> {
-    /// Reads only the nodes. A result that needs the bucket counts as incomplete.
-    pub(crate) fn leave_out_bucket(&mut self) {
-        self.fanout.sources.bucket = None;
-    }
-
-    /// Lets a result lack samples that are lost, even if it must be complete otherwise.
-    pub(crate) fn accept_losses(&mut self) {
-        if !std::mem::replace(&mut self.fanout.partial_response, true) {
-            self.fanout.slot.accept_only_losses();
-        }
-    }
-
     /// Evaluates the first query, and further ones while all are small, quick and have their data.
     /// Only the last reply can be an error.
     pub(crate) async fn evaluate_batch<T: Send + 'static>(&self, batch: Batch<T>) -> Vec<Reply<T>> {
@@ -145,7 +135,7 @@ impl RunningQuery<'_> {
             batch,
             engine: Engine::new(self.engine),
             metrics: self.parts.metrics.clone(),
-            fanout: self.fanout.clone(),
+            pipeline: self.pipeline.clone(),
             settings: Settings { rule, ..self.settings.clone() },
             replies: replies.clone(),
             began,
@@ -171,7 +161,7 @@ struct Run<T> {
     batch: Batch<T>,
     engine: Engine,
     metrics: Arc<Metrics>,
-    fanout: Fanout,
+    pipeline: Pipeline,
     settings: Settings,
     replies: Arc<Mutex<Vec<Reply<T>>>>,
     began: Instant,
@@ -197,9 +187,9 @@ impl<T: Send + 'static> Run<T> {
             return;
         }
         let plans = Vec::from_iter(texts[..keys.len()].iter().map_while(|t| self.plan(t).ok()));
-        let space = QuerySpace::new(self.fanout.clone(), self.settings.clone()).part();
+        let space = QuerySpace::new(self.pipeline.clone(), self.settings.clone()).part();
         let evaluated = self.evaluate_together(plans, &space).await;
-        let bytes_max = keys.len() as u64 * space.fanout.slot.small_bytes_max();
+        let bytes_max = keys.len() as u64 * space.slot().small_bytes_max();
         if evaluated.is_err() || space.used_bytes() > bytes_max {
             keys.iter().for_each(|key| self.batch.parsed.set_small(*key, false));
         }
@@ -220,11 +210,11 @@ impl<T: Send + 'static> Run<T> {
                 .push_back(async move { query::select(&plan, space).await.map(|it| (plan, it)) });
         }
         let mut first = None;
-        while let Some(next) = space.fanout.slot.calls.together(selects.next()).await {
+        while let Some(next) = space.slot().calls.together(selects.next()).await {
             let first = *first.get_or_insert_with(Instant::now);
             let (plan, selected) = next?;
             let own = self.space_of_next(space);
-            let budget = self.fanout.slot.budget.clone();
+            let budget = self.pipeline.context.slot.budget.clone();
             let encode = self.batch.encode;
             let computed = space.compute(move |cancel| -> Result<T, QueryError> {
                 own.inspect(&plan, &selected)?;
@@ -241,12 +231,12 @@ impl<T: Send + 'static> Run<T> {
 
     async fn one_by_one(&mut self) -> Result<(), QuerierError> {
         let first = Instant::now();
-        let space = QuerySpace::new(self.fanout.clone(), self.settings.clone());
-        let small_bytes_max = self.fanout.slot.small_bytes_max();
+        let space = QuerySpace::new(self.pipeline.clone(), self.settings.clone());
+        let small_bytes_max = self.pipeline.context.slot.small_bytes_max();
         let mut bytes = 0;
         for text in std::mem::take(&mut self.batch.texts) {
             let plan = self.plan(&text).map_err(prepare_error)?;
-            let (encode, budget) = (self.batch.encode, self.fanout.slot.budget.clone());
+            let (encode, budget) = (self.batch.encode, self.pipeline.context.slot.budget.clone());
             let finish = move |result: QueryResult| (result.pieces(), encode(result, &budget));
             let tracked = self.track(&text);
             let evaluated = distributed::run(plan, &self.space_of_next(&space), finish).await;
@@ -271,7 +261,7 @@ impl<T: Send + 'static> Run<T> {
     /// Records a result. Returns whether a batch that began at `first` may go on.
     fn reply(&mut self, value: T, evidence: Evidence, first: Instant) -> bool {
         let now = Instant::now();
-        let notices = self.fanout.slot.take_notices();
+        let notices = self.pipeline.context.slot.take_notices();
         let notice = notices.with(Effect::Warn, Reader::Rule).next_back().cloned();
         let punctuality = evidence.punctuality();
         let awaited_ms = self.batch.time_ms.saturating_sub(self.batch.wait_ms);
@@ -284,10 +274,15 @@ impl<T: Send + 'static> Run<T> {
 
     fn plan(&self, text: &str) -> Result<Plan, QueryError> {
         let plan = self.engine.prepare_at(&self.batch.parsed.get(text)?, self.batch.time_ms)?;
-        let Fanout { scope, tenant_label, .. } = &self.fanout;
+        let ReaderRequest { scope, labels, .. } = &*self.pipeline.context.request;
         let reads = Reads::by_rule(self.batch.time_ms);
         for request in plan.requests() {
-            self.metrics.tracker.reads.record(scope, tenant_label, &request.matchers, reads);
+            self.metrics.tracker.reads.record(
+                scope,
+                &labels.tenant_label,
+                &request.matchers,
+                reads,
+            );
         }
         Ok(plan)
     }
@@ -297,14 +292,15 @@ impl<T: Send + 'static> Run<T> {
         let mut origin = Origin::new(RULE, text, &self.batch.group);
         origin.times = Some(QueryTimes::Instant(self.batch.time_ms));
         // The readers of a source must not see the rules of another tenant.
-        let owner = self.fanout.slot.owner_across().unwrap_or(&self.fanout.scope);
+        let ReaderRequest { scope, across, .. } = &*self.pipeline.context.request;
+        let owner = across.as_ref().map_or(scope, |(owner, _)| owner);
         let tracked = Tracked::begin(&self.metrics.tracker, origin, owner.clone());
-        tracked.admit(self.fanout.slot.clone(), Instant::now());
+        tracked.admit(self.pipeline.context.slot.clone(), Instant::now());
         tracked
     }
 
     fn key_of(&self, text: &str) -> u64 {
-        let tenant = self.fanout.scope.named().next().map(TenantName::as_str);
+        let tenant = self.pipeline.context.request.scope.named().next().map(TenantName::as_str);
         FixedHasher::default().hash_one((tenant, text))
     }
 }

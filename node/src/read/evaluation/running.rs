@@ -1,23 +1,19 @@
 //! A query that was admitted: its reads and computations, within its deadline.
 
-use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use proto::Labels;
 use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceError, Timings};
 use tokio::time::{Instant, timeout_at};
 
-use super::cardinality::Cardinality;
-use super::label_sets::LabelSets;
-use super::names::{Families, Found, Selectors};
-use super::notices::{Effect, Notices};
-use super::sources::TimeRange;
 use super::workspace::{QuerySpace, Settings};
-use super::{Fanout, QueryParts, QuerySlot, ReadError, distributed};
+use super::{QueryParts, distributed};
 use crate::metrics::Reason;
+use crate::read::context::notices::{Effect, Notices, Reader};
+use crate::read::context::{Notice, QuerySlot, ReadError, ReaderRequest, Selectors, TimeRange};
+use crate::read::select::{Pipeline, stored_selections};
 use crate::tracking::Tracked;
 
 /// Sources that are silent at the timeout are left out. The answer of the others comes this much
@@ -84,29 +80,33 @@ impl QuerierError {
 
 /// A query that has a slot. Dropping it cancels the work that still runs for it.
 pub struct RunningQuery<'a> {
-    pub(super) parts: &'a QueryParts,
-    pub(super) fanout: Fanout,
-    pub(super) engine: EngineOptions,
-    pub(super) settings: Settings,
-    pub(super) arrived: Instant,
+    pub(crate) parts: &'a QueryParts,
+    pub(crate) pipeline: Pipeline,
+    pub(crate) engine: EngineOptions,
+    pub(crate) settings: Settings,
+    pub(crate) arrived: Instant,
     /// When the query got its slot.
-    pub(super) began: Instant,
+    pub(crate) began: Instant,
     /// Whether it was counted as refused.
-    pub(super) is_refused: AtomicBool,
-    pub(super) tracked: Option<Tracked>,
+    pub(crate) is_refused: AtomicBool,
+    pub(crate) tracked: Option<Tracked>,
 }
 
 impl Drop for RunningQuery<'_> {
     fn drop(&mut self) {
-        self.fanout.slot.cancel();
-        self.parts.metrics.count_query(&self.fanout.scope.payer(), self.began.elapsed());
+        self.pipeline.context.slot.cancel();
+        self.parts.metrics.count_query(&self.request().scope.payer(), self.began.elapsed());
     }
 }
 
 impl RunningQuery<'_> {
     /// Slot and memory. An answer that outlives the query keeps a clone.
     pub fn slot(&self) -> &Arc<QuerySlot> {
-        &self.fanout.slot
+        &self.pipeline.context.slot
+    }
+
+    pub(crate) fn request(&self) -> &ReaderRequest {
+        &self.pipeline.context.request
     }
 
     /// Evaluates PromQL, in pieces if its input does not fit into memory. `encode` gets the result
@@ -132,15 +132,15 @@ impl RunningQuery<'_> {
         let plan = self.parse(vec![text], move |texts| engine.prepare(&texts[0], times)).await?;
         let plan = plan.map_err(|error| self.counted(prepare_error(error)))?;
         self.screen_plan(&plan, times).await?;
-        let space = QuerySpace::new(self.fanout.clone(), self.settings.clone());
+        let space = QuerySpace::new(self.pipeline.clone(), self.settings.clone());
         let (began, queue) = (self.began, (self.began - self.arrived).as_secs_f64());
         let has_stats = self.engine.count_samples;
         let (slot, totals) = (self.slot().clone(), space.totals.clone());
         let view = has_stats.then(|| {
             slot.count_costs();
-            self.fanout.sources.views.view()
+            self.pipeline.context.sources.views.view()
         });
-        let reader = self.fanout.reader();
+        let reader = Reader::Query;
         let finish = move |mut result: QueryResult| {
             let mut notices = slot.notices();
             review(&mut notices);
@@ -161,28 +161,10 @@ impl RunningQuery<'_> {
 
     /// The warnings for a list of series or labels, whatever it finds.
     pub(crate) fn lookup_warnings(&self) -> Vec<String> {
-        self.fanout.note_unrestored();
+        let former = self.parts.sources.bucket.as_ref().and_then(|it| it.unrestored_cluster());
+        self.slot().note(former.map(|cluster| Notice::NotRestored { cluster }));
         let notices = self.slot().notices();
-        notices.with(Effect::Warn, self.fanout.reader()).map(ToString::to_string).collect()
-    }
-
-    /// The labels of the series that match any selector.
-    pub async fn label_sets(
-        &self,
-        selectors: &Selectors,
-        times: TimeRange,
-    ) -> Result<Found<Vec<Labels>>, QuerierError> {
-        self.read(self.fanout.label_sets(selectors, times)).await
-    }
-
-    /// The same, for `encode` under the same CPU limit.
-    pub(crate) async fn encode_label_sets<T: Send + 'static>(
-        &self,
-        selectors: &Selectors,
-        times: TimeRange,
-        encode: impl FnOnce(Found<LabelSets>) -> Result<T, ReadError> + Send + 'static,
-    ) -> Result<T, QuerierError> {
-        self.read(self.fanout.encode_label_sets(selectors, times, encode)).await
+        notices.with(Effect::Warn, Reader::Query).map(ToString::to_string).collect()
     }
 
     /// A selector as matchers on stored labels. A series must match all matchers of one list.
@@ -190,58 +172,9 @@ impl RunningQuery<'_> {
         &self,
         shown: &[proto::Matcher],
     ) -> Result<Selectors, QuerierError> {
-        let shown = self.fanout.selection(shown, TimeRange::ALWAYS);
-        let stored = self.read(self.fanout.stored_selections(shown)).await?;
+        let shown = self.pipeline.context.selection(shown, TimeRange::ALWAYS);
+        let stored = self.read(stored_selections(&self.pipeline.context, &shown)).await?;
         Ok(stored.into_iter().map(|selection| selection.matchers).collect())
-    }
-
-    /// The label names of the series that match any selector, or of all if there is none.
-    pub async fn label_names(
-        &self,
-        selectors: &Selectors,
-        times: TimeRange,
-    ) -> Result<Found<BTreeSet<String>>, QuerierError> {
-        self.read(self.fanout.label_names(selectors, times)).await
-    }
-
-    /// The values of a label, for the same series as [`RunningQuery::label_names`].
-    pub async fn label_values(
-        &self,
-        name: &str,
-        selectors: &Selectors,
-        times: TimeRange,
-    ) -> Result<Found<BTreeSet<String>>, QuerierError> {
-        self.read(self.fanout.label_values(name, selectors, times)).await
-    }
-
-    /// The metadata of one metric family, or of all.
-    pub async fn metadata(&self, family: Option<&str>) -> Result<Found<Families>, QuerierError> {
-        self.read(self.fanout.metadata(family)).await
-    }
-
-    /// The series in the memory of all nodes, with lists of at most `limit` entries.
-    pub async fn cardinality(&self, limit: usize) -> Result<Found<Cardinality>, QuerierError> {
-        self.read(self.fanout.cardinality(limit)).await
-    }
-
-    /// The same for those tenants that match the matchers on the tenant label.
-    pub(crate) async fn cardinality_of(
-        &self,
-        matchers: &[proto::Matcher],
-        limit: usize,
-    ) -> Result<Found<Cardinality>, QuerierError> {
-        let (tenants, _) = self.fanout.split(matchers);
-        self.read(self.fanout.cardinality_of(tenants, Vec::new(), limit)).await
-    }
-
-    /// The same for the series that match all matchers.
-    pub(crate) async fn cardinality_matching(
-        &self,
-        matchers: &[proto::Matcher],
-        limit: usize,
-    ) -> Result<Found<Cardinality>, QuerierError> {
-        let (tenants, labels) = self.fanout.split(matchers);
-        self.read(self.fanout.cardinality_of(tenants, labels, limit)).await
     }
 
     /// Parses texts of PromQL. Short ones take less time than the way to the pool and back, unless
@@ -268,7 +201,7 @@ impl RunningQuery<'_> {
         self.in_time(computed).await?.ok_or(QuerierError::Panicked)
     }
 
-    pub(super) async fn read<T>(
+    pub(crate) async fn read<T>(
         &self,
         step: impl Future<Output = Result<T, impl Into<QuerierError>>>,
     ) -> Result<T, QuerierError> {
@@ -281,10 +214,10 @@ impl RunningQuery<'_> {
     }
 
     /// Counts the query as refused for its tenant, once.
-    pub(super) fn counted(&self, error: QuerierError) -> QuerierError {
+    pub(crate) fn counted(&self, error: QuerierError) -> QuerierError {
         self.fail(&error);
         if let Some(reason) = error.reason(self.slot().cpu.is_some())
-            && let Some(tenant) = self.fanout.scope.payer()
+            && let Some(tenant) = self.request().scope.payer()
             && !self.is_refused.swap(true, Ordering::Relaxed)
         {
             let why = error.to_string();
@@ -293,12 +226,12 @@ impl RunningQuery<'_> {
         error
     }
 
-    pub(super) async fn in_time<T>(
+    pub(crate) async fn in_time<T>(
         &self,
         step: impl Future<Output = T>,
     ) -> Result<T, QuerierError> {
         let step = pin!(step);
-        let step = timeout_at(self.fanout.deadline + PARTIAL_ANSWER_TIME, step);
+        let step = timeout_at(self.pipeline.context.deadline + PARTIAL_ANSWER_TIME, step);
         let ended = unless_canceled(self.tracked.as_ref(), step).await;
         let ended = ended.map_err(|error| self.counted(error))?;
         let text = "query timed out in expression evaluation";
@@ -311,7 +244,7 @@ impl RunningQuery<'_> {
     }
 }
 
-pub(super) async fn unless_canceled<T>(
+pub(crate) async fn unless_canceled<T>(
     tracked: Option<&Tracked>,
     step: impl Future<Output = T>,
 ) -> Result<T, QuerierError> {
@@ -331,7 +264,7 @@ fn may_expand(text: &str) -> bool {
         || text.split('{').skip(1).any(is_count)
 }
 
-pub(super) fn prepare_error(error: QueryError) -> QuerierError {
+pub(crate) fn prepare_error(error: QueryError) -> QuerierError {
     match error {
         QueryError::Parse(_) | QueryError::BadData(_) => QuerierError::Invalid(error.to_string()),
         QueryError::Execution(_)

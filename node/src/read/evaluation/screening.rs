@@ -4,10 +4,9 @@ use proto::Matcher;
 use query::syntax::parse;
 use query::{Plan, QueryTimes};
 
-use super::export::ExportRequest;
-use super::sources::TimeRange;
 use super::{QuerierError, RunningQuery};
 use crate::metrics::Reason;
+use crate::read::context::TimeRange;
 use crate::tenants::blocked_queries::{Candidate, QueryPolicy, normal_text, selector_text};
 use crate::tracking::reads::Reads;
 
@@ -54,12 +53,12 @@ impl Shape {
 }
 
 impl RunningQuery<'_> {
-    pub(super) async fn screen_plan(
+    pub(crate) async fn screen_plan(
         &self,
         plan: &Plan,
         times: QueryTimes,
     ) -> Result<(), QuerierError> {
-        let policies = self.parts.limits.policies(&self.fanout.scope);
+        let policies = self.parts.limits.policies(&self.request().scope);
         if !policies.is_empty() {
             let plan = plan.clone();
             let lookback_ms = self.engine.lookback_ms;
@@ -69,14 +68,20 @@ impl RunningQuery<'_> {
         Ok(())
     }
 
-    pub(super) async fn screen_export(&self, request: &ExportRequest) -> Result<(), QuerierError> {
-        let texts = Vec::from_iter(request.selectors.iter().map(|it| selector_text(it)));
+    /// Checks the selectors of a read that evaluates no PromQL, and shows them in the lists.
+    pub(crate) async fn screen_export(
+        &self,
+        selectors: &[Vec<Matcher>],
+        times: TimeRange,
+        labels_only: bool,
+    ) -> Result<(), QuerierError> {
+        let texts = Vec::from_iter(selectors.iter().map(|it| selector_text(it)));
         self.tracked.iter().for_each(|tracked| tracked.describe(&texts.join(" or ")));
-        if request.labels_only {
+        if labels_only {
             return Ok(());
         }
-        self.screen_selectors(&texts, request.times).await?;
-        self.record_reads(request.selectors.iter());
+        self.screen_selectors(&texts, times).await?;
+        self.record_reads(selectors.iter());
         Ok(())
     }
 
@@ -103,7 +108,7 @@ impl RunningQuery<'_> {
         texts: &[String],
         times: TimeRange,
     ) -> Result<(), QuerierError> {
-        let policies = self.parts.limits.policies(&self.fanout.scope);
+        let policies = self.parts.limits.policies(&self.request().scope);
         if policies.is_empty() {
             return Ok(());
         }
@@ -138,7 +143,7 @@ impl RunningQuery<'_> {
             })
         });
         checked.await?.map_err(|refusal| {
-            if let Some(tenant) = self.fanout.scope.payer() {
+            if let Some(tenant) = self.request().scope.payer() {
                 let reason = Reason::Query(refusal.key);
                 self.parts.metrics.count_refusal(&tenant, reason, 1, &refusal.text);
             }
@@ -153,7 +158,7 @@ impl RunningQuery<'_> {
         let reads = Reads::by_query(self.parts.clock.now_ms());
         let all = &self.parts.metrics.tracker.reads;
         for matchers in selectors {
-            all.record(&self.fanout.scope, &self.fanout.tenant_label, matchers, reads);
+            all.record(&self.request().scope, &self.parts.tenant_label, matchers, reads);
         }
     }
 }

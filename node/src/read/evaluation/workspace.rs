@@ -16,11 +16,15 @@ use query::{
 use storage::{Selection, StorageError};
 use tokio::time::{Instant, sleep};
 
-use super::distributed::{Distributor, Sharded};
+use super::QuerierError;
+use super::distributed::Distributor;
 use super::late::{DueTimes, Evidence, RuleRead};
+use super::queryable::select_noting;
 use super::rule_queries::view::{RuleView, times_read_for};
-use super::sources::TimeRange;
-use super::{Budget, Fanout, QuerierError, QuerySlot, ReadError};
+use crate::read::context::replica_labels::unused_replica_labels;
+use crate::read::context::shards::Sharded;
+use crate::read::context::{Budget, QuerySlot, ReadContext, ReadError, ReaderRequest, TimeRange};
+use crate::read::select::Pipeline;
 
 /// Longest wait for the reads of a piece that has failed. They end at their next allocation.
 const ABANDON_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -28,7 +32,7 @@ const ABANDON_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What holds for all pieces of a query.
 #[derive(Clone)]
-pub(super) struct Settings {
+pub(crate) struct Settings {
     pub blocking: Blocking,
     pub splitting: Splitting,
     /// The tenant's `max_fetched_chunk_bytes_per_query`.
@@ -40,7 +44,7 @@ pub(super) struct Settings {
 
 /// What the pieces of a query add up to.
 #[derive(Default)]
-pub(super) struct Totals {
+pub(crate) struct Totals {
     pub fetched_bytes: u64,
     pub evidence: Evidence,
     computed: Duration,
@@ -49,15 +53,15 @@ pub(super) struct Totals {
 
 impl Totals {
     /// The time that the evaluation has taken so far, without reading.
-    pub(super) fn evaluation(&self) -> Duration {
+    pub(crate) fn evaluation(&self) -> Duration {
         self.computed + self.computing_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 }
 
 /// A query, or one of its pieces.
 #[derive(Clone)]
-pub(super) struct QuerySpace {
-    pub fanout: Arc<Fanout>,
+pub(crate) struct QuerySpace {
+    pub pipeline: Arc<Pipeline>,
     pub settings: Arc<Settings>,
     pub totals: Arc<Mutex<Totals>>,
     /// The bytes that the workspace around it had left.
@@ -68,52 +72,63 @@ pub(super) struct QuerySpace {
 }
 
 impl QuerySpace {
-    pub(super) fn new(fanout: Fanout, settings: Settings) -> QuerySpace {
+    pub(crate) fn new(pipeline: Pipeline, settings: Settings) -> QuerySpace {
+        let ReadContext { slot, deadline, .. } = &pipeline.context;
         QuerySpace {
-            room: fanout.slot.budget.limit(),
-            whole: fanout.slot.budget.clone(),
-            timeout: fanout.deadline.saturating_duration_since(Instant::now()),
-            fanout: fanout.into(),
+            room: slot.budget.limit(),
+            whole: slot.budget.clone(),
+            timeout: deadline.saturating_duration_since(Instant::now()),
+            pipeline: pipeline.into(),
             settings: settings.into(),
             totals: Arc::default(),
         }
     }
 
-    pub(super) fn splitting(&self) -> Splitting {
+    pub(crate) fn context(&self) -> &ReadContext {
+        &self.pipeline.context
+    }
+
+    pub(crate) fn slot(&self) -> &Arc<QuerySlot> {
+        &self.pipeline.context.slot
+    }
+
+    pub(crate) fn request(&self) -> &ReaderRequest {
+        &self.pipeline.context.request
+    }
+
+    pub(crate) fn splitting(&self) -> Splitting {
         self.settings.splitting
     }
 
     /// The same space for the query of a rule that watches these series.
-    pub(super) fn watching(&self, watched: Arc<DueTimes>) -> QuerySpace {
+    pub(crate) fn watching(&self, watched: Arc<DueTimes>) -> QuerySpace {
         let rule = self.settings.rule.clone().map(|rule| RuleRead { watched, ..rule });
         let settings = Settings { rule, ..Settings::clone(&self.settings) };
         QuerySpace { settings: settings.into(), ..self.clone() }
     }
 
     /// A part that may take at most so many bytes.
-    pub(super) fn within(&self, bytes_max: u64) -> QuerySpace {
-        self.part_with(self.fanout.slot.part(bytes_max), |_| {})
+    pub(crate) fn within(&self, bytes_max: u64) -> QuerySpace {
+        self.part_with(self.pipeline.part(self.slot().part(bytes_max)))
     }
 
     /// A part in which a read fails unless it is complete, and finds only the `sharded` series.
-    pub(super) fn strict(&self, sharded: Option<Arc<Sharded>>) -> QuerySpace {
-        let mut slot = self.fanout.slot.part(u64::MAX);
+    pub(crate) fn strict(&self, sharded: Option<Arc<Sharded>>) -> QuerySpace {
+        let mut slot = self.slot().part(u64::MAX);
         slot.sharded = sharded;
-        self.part_with(slot, |fanout| fanout.partial_response = false)
+        self.part_with(self.pipeline.part(slot).strict())
     }
 
-    fn part_with(&self, slot: QuerySlot, change: impl FnOnce(&mut Fanout)) -> QuerySpace {
+    fn part_with(&self, mut pipeline: Pipeline) -> QuerySpace {
         // Sources get a share of the time that is left. Near the end they would all be too slow,
         // and the response would be partial. The query times out instead.
-        let deadline = Instant::now() + self.timeout;
-        let room = self.left_bytes().min(slot.budget.limit());
-        let mut fanout = Fanout { slot: slot.into(), deadline, ..Fanout::clone(&self.fanout) };
-        change(&mut fanout);
-        QuerySpace { fanout: fanout.into(), room, ..self.clone() }
+        pipeline.context.deadline = Instant::now() + self.timeout;
+        let room = self.left_bytes().min(pipeline.context.slot.budget.limit());
+        QuerySpace { pipeline: pipeline.into(), room, ..self.clone() }
     }
 
     /// Adds what another node has read for the query.
-    pub(super) fn add_totals(&self, fetched_bytes: u64, more: Evidence) -> Result<(), SourceError> {
+    pub(crate) fn add_totals(&self, fetched_bytes: u64, more: Evidence) -> Result<(), SourceError> {
         self.count(fetched_bytes, |evidence| {
             evidence.merge(more);
             Ok(())
@@ -121,7 +136,7 @@ impl QuerySpace {
     }
 
     /// Forgets the reads of an attempt that has failed.
-    pub(super) fn reset_totals(&self) {
+    pub(crate) fn reset_totals(&self) {
         let mut totals = self.totals.lock();
         totals.fetched_bytes = 0;
         totals.evidence = Evidence::default();
@@ -145,21 +160,21 @@ impl QuerySpace {
     }
 
     /// A selection by stored labels that finds all series of a request, and perhaps more.
-    pub(super) fn covering(&self, request: &SelectRequest) -> Selection {
+    pub(crate) fn covering(&self, request: &SelectRequest) -> Selection {
         let (mut selectors, mut times) = self.selectors_of(request);
         if self.settings.rule.is_some() {
             times = times_read_for(request);
         }
-        let rules = self.fanout.rules();
+        let rules = &self.request().labels;
         selectors[0].retain(|matcher| !rules.changes(matcher.name()));
-        self.fanout.selection(&selectors[0], times)
+        self.context().selection(&selectors[0], times)
     }
 
     fn selectors_of(&self, request: &SelectRequest) -> (Vec<Vec<proto::Matcher>>, TimeRange) {
         let mut matchers = request.matchers.clone();
         if self.settings.rule.is_some() {
             // Rules match this label in their own way.
-            matchers.retain(|matcher| matcher.name() != self.fanout.tenant_label);
+            matchers.retain(|matcher| matcher.name() != self.request().labels.tenant_label);
         }
         (vec![matchers], TimeRange { start_ms: request.start_ms, end_ms: request.end_ms })
     }
@@ -172,14 +187,14 @@ impl Queryable for QuerySpace {
         request: &SelectRequest,
         dictionary: &Dictionary,
     ) -> Result<SeriesSet, SourceError> {
-        match self.settings.rule {
-            Some(_) => RuleView(&self.fanout).select(request, dictionary).await,
-            None => self.fanout.select_by(self.fanout.rules(), request, dictionary).await,
+        if self.settings.rule.is_some() {
+            return RuleView(&self.pipeline).select(request, dictionary).await;
         }
+        Ok(select_noting(&self.pipeline, &self.request().labels, request, dictionary).await?.0)
     }
 
     fn memory(&self) -> Option<Arc<dyn Memory>> {
-        self.fanout.memory()
+        Some(self.slot().clone())
     }
 }
 
@@ -189,7 +204,7 @@ impl Workspace for QuerySpace {
     }
 
     fn used_bytes(&self) -> u64 {
-        let budget = &self.fanout.slot.budget;
+        let budget = &self.slot().budget;
         budget.limit() - budget.left()
     }
 
@@ -198,12 +213,12 @@ impl Workspace for QuerySpace {
     }
 
     fn lacked_memory(&self) -> bool {
-        self.fanout.slot.lacked_memory()
+        self.slot().lacked_memory()
     }
 
     async fn abandon(self) {
-        self.fanout.slot.budget.close();
-        let budget = Arc::downgrade(&self.fanout.slot.budget);
+        self.slot().budget.close();
+        let budget = Arc::downgrade(&self.slot().budget);
         drop(self);
         let until = Instant::now() + ABANDON_WAIT_MAX;
         while budget.strong_count() > 0 && Instant::now() < until {
@@ -212,11 +227,11 @@ impl Workspace for QuerySpace {
     }
 
     async fn select_all(&self, plan: &Plan) -> Result<Selected, QueryError> {
-        self.fanout.slot.set_piece(plan.is_piece());
+        self.slot().set_piece(plan.is_piece());
         let selected = query::select(plan, self);
         match plan.requests().len() {
             0 | 1 => selected.await,
-            _ => self.fanout.slot.calls.together(selected).await,
+            _ => self.slot().calls.together(selected).await,
         }
     }
 
@@ -224,8 +239,8 @@ impl Workspace for QuerySpace {
         &self,
         work: impl FnOnce(&AtomicBool) -> T + Send + 'static,
     ) -> Result<T, SourceError> {
-        let (slot, totals) = (self.fanout.slot.clone(), self.totals.clone());
-        let computed = self.fanout.slot.run(&self.settings.blocking, move || {
+        let (slot, totals) = (self.slot().clone(), self.totals.clone());
+        let computed = self.slot().run(&self.settings.blocking, move || {
             totals.lock().computing_since = Some(Instant::now());
             let value = work(slot.canceled());
             let mut totals = totals.lock();
@@ -239,8 +254,9 @@ impl Workspace for QuerySpace {
     fn inspect(&self, plan: &Plan, selected: &Selected) -> Result<(), SourceError> {
         self.count(self.used_bytes(), |evidence| match &self.settings.rule {
             Some(rule) => {
-                let Fanout { slot, tenant_label, .. } = &*self.fanout;
-                evidence.tenant_label = slot.is_of_sources().then(|| tenant_label.clone());
+                let request = self.request();
+                evidence.tenant_label =
+                    request.is_of_sources().then(|| request.labels.tenant_label.clone());
                 evidence.add(plan, selected, rule)
             }
             None => Ok(()),
@@ -248,14 +264,13 @@ impl Workspace for QuerySpace {
     }
 
     async fn label_names(&self, request: &SelectRequest) -> Result<BTreeSet<String>, SourceError> {
-        let (selectors, times) = self.selectors_of(request);
-        let mut names = self.fanout.label_names(&selectors, times).await?.items;
-        let rules = self.fanout.rules();
+        let mut names = self.label_values("", request).await?;
+        let rules = &self.request().labels;
         // To a rule, a series with its own tenant's label is a copy of the one without it.
         names.retain(|name| self.settings.rule.is_none() || rules.exports_of(name).is_none());
         // The warning that HA pairs count twice needs both servers in one shard.
-        names.retain(|name| !self.fanout.unused_replica_labels().any(|unused| unused == name));
-        if self.fanout.scope.payer().is_some() {
+        names.retain(|name| !unused_replica_labels(rules).any(|unused| unused == name));
+        if self.request().scope.payer().is_some() {
             names.remove(&rules.tenant_label);
         }
         Ok(names)
@@ -267,7 +282,7 @@ impl Workspace for QuerySpace {
         request: &SelectRequest,
     ) -> Result<BTreeSet<String>, SourceError> {
         let (selectors, times) = self.selectors_of(request);
-        Ok(self.fanout.label_values(name, &selectors, times).await?.items)
+        Ok(self.pipeline.strings(name, &self.context().selections(&selectors, times)).await?.items)
     }
 }
 
@@ -285,9 +300,12 @@ mod tests {
             rule: None,
             distributor: None,
         };
-        let space = QuerySpace::new(fakes::fanout(fakes::sources(1, 1, vec![]), 1 << 20), settings);
-        let timeout = space.part().fanout.deadline - Instant::now();
+        let space = QuerySpace::new(
+            fakes::fanout(fakes::sources(1, 1, vec![]), 1 << 20).pipeline(),
+            settings,
+        );
+        let timeout = space.part().context().deadline - Instant::now();
         sleep(timeout).await;
-        assert_eq!(space.part().part().fanout.deadline - Instant::now(), timeout);
+        assert_eq!(space.part().part().context().deadline - Instant::now(), timeout);
     }
 }

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use cluster::ClusterState;
+use async_trait::async_trait;
 use cluster::state::{Effect, REVISION_LABEL};
 use proto::labels::split_label;
 use proto::tombstones::Tombstones;
@@ -15,37 +15,176 @@ use query::ask_all;
 use storage::erase::TenantTombstones;
 use storage::{PackedSeries, Selection};
 
-use super::fanout::{Answer, Fanout};
-use super::queryable::is_small;
-use super::sources::TimeRange;
-use super::{Notice, ReadError};
+use super::{SeriesResult, Stage, StringsResult};
+use crate::read::context::{Fetched, Notice, ReadContext, ReadError, TimeRange};
 
 mod cutoffs;
 mod dividing;
 
 use dividing::divide;
 
-type Parts = Vec<Vec<PackedSeries>>;
 /// For each tenant, the deleted ranges of the series that a read has lost or trimmed.
 type Changed = Vec<(TenantName, BTreeSet<(i64, i64)>)>;
 
-/// Lets a read see a tenant as it will be once a correction is finished.
-#[derive(Clone, Debug)]
-pub(crate) struct Staged {
-    tenant: TenantName,
-    tombstones: Arc<Tombstones>,
+pub(crate) struct WithoutDeleted<S>(pub S);
+
+#[async_trait]
+impl<S: Stage> Stage for WithoutDeleted<S> {
+    async fn series(&self, context: &ReadContext, selection: &Selection) -> SeriesResult {
+        if selection.labels_only {
+            return self.series_without_chunks(context, selection).await;
+        }
+        let (fetched, changed) = self.read(context, selection, Effect::Hidden).await?;
+        if changed.is_empty() || !selection.latest_only {
+            return Ok(fetched);
+        }
+        // The latest sample that is not deleted may be in an earlier chunk.
+        drop(fetched);
+        let all = Selection { latest_only: false, ..selection.clone() };
+        Ok(self.read(context, &all, Effect::Hidden).await?.0)
+    }
+
+    async fn strings(&self, context: &ReadContext, name: &str, of: &Selection) -> StringsResult {
+        if name == REVISION_LABEL {
+            return Ok(Fetched::default());
+        }
+        let mut fetched = self.visible_strings(context, name, of).await?;
+        if name.is_empty() {
+            fetched.retain(|name| name != REVISION_LABEL);
+        }
+        Ok(fetched)
+    }
 }
 
-impl Staged {
-    pub(crate) fn of(
-        state: &ClusterState,
-        tenant: &TenantName,
-        revision: &str,
-    ) -> Result<Staged, String> {
-        let staging = state.staging(tenant.as_str(), revision);
-        let staging = staging.ok_or_else(|| format!("no correction {revision:?} is under way"))?;
-        Ok(Staged { tenant: tenant.clone(), tombstones: state.tombstones_after(staging) })
+impl<S: Stage> WithoutDeleted<S> {
+    /// Reads once, and hides the samples of the deletions that have this effect.
+    async fn read(
+        &self,
+        context: &ReadContext,
+        selection: &Selection,
+        effect: Effect,
+    ) -> Result<(Fetched<PackedSeries>, Changed), ReadError> {
+        // Before the read: a deletion may be done by its end, and have left what was read.
+        let tombstones = tombstones(context, selection, effect);
+        let unlisted = unlisted_correction(context, selection, &tombstones)?;
+        let Fetched { parts, mut notices } = self.0.series(context, selection).await?;
+        notices.extend(unlisted);
+        let mut tombstones = Vec::from_iter(tombstones);
+        // Lookups ignore the cutoffs of retention rules to stay fast.
+        if effect == Effect::Hidden {
+            let (cutoffs, overtaken) = cutoffs::of(context, selection)?;
+            tombstones.extend(cutoffs);
+            notices.extend(overtaken);
+        }
+        tombstones.retain(|(tenant, own)| parts.iter().any(|part| part.may_match(tenant, own)));
+        let (mut parts, changed) = if tombstones.is_empty() {
+            (parts, Changed::new())
+        } else if context.slot.may_compute_inline(parts.iter().map(PackedSeries::len).sum()) {
+            hide(parts, &tombstones, selection)?
+        } else {
+            let selection = selection.clone();
+            context.compute(move || hide(parts, &tombstones, &selection)).await??
+        };
+        // A correction stores its samples with this label. They continue the series that it corrects.
+        parts.iter_mut().for_each(|part| part.drop_label(REVISION_LABEL));
+        Ok((Fetched { parts, notices }, changed))
     }
+
+    /// Without chunks, a read does not show when a series has samples. So each series with a deleted
+    /// range is dropped, and comes back if further reads find it outside of that range.
+    async fn series_without_chunks(&self, context: &ReadContext, of: &Selection) -> SeriesResult {
+        let tombstones = tombstones(context, of, Effect::Stored);
+        let (mut fetched, changed) = self.read(context, of, Effect::Stored).await?;
+        let mut reads = Vec::new();
+        for (tenant, ranges) in &changed {
+            let gates = tombstones.get(tenant).into_iter().flat_map(|own| own.gates());
+            for gated in gates.map(|gate| narrowed_to(context, tenant, [gate.clone()], of)) {
+                reads.extend(zones(ranges, of).into_iter().map(|zone| Selection {
+                    start_ms: zone.start_ms,
+                    end_ms: zone.end_ms,
+                    labels_only: !zone.is_mixed,
+                    latest_only: false,
+                    ..gated.clone()
+                }));
+            }
+        }
+        let asked = reads.iter().map(|read| self.read(context, read, Effect::Stored));
+        for (mut more, _) in ask_all(asked.collect()).await? {
+            more.parts.iter_mut().for_each(PackedSeries::drop_chunks);
+            fetched.add(more);
+        }
+        Ok(fetched)
+    }
+
+    /// The names or values of the series that have samples which are not deleted.
+    async fn visible_strings(
+        &self,
+        context: &ReadContext,
+        name: &str,
+        selection: &Selection,
+    ) -> StringsResult {
+        let mut tombstones = tombstones(context, selection, Effect::Stored);
+        tombstones.retain(|_, own| own.overlaps(selection.start_ms, selection.end_ms));
+        if tombstones.is_empty() {
+            return self.0.strings(context, name, selection).await;
+        }
+        let names = tombstones.keys().map(TenantName::to_string).collect();
+        let others = context.without(names, selection.tenants.clone());
+        let mut unaffected = vec![Selection { tenants: others, ..selection.clone() }];
+        unaffected.retain(|_| context.request.scope.payer().is_none());
+        let mut gated = Vec::new();
+        for (tenant, own) in &tombstones {
+            let mut divided = divide(narrowed_to(context, tenant, [], selection), own);
+            unaffected.append(&mut divided.visible);
+            gated.append(&mut divided.mixed);
+        }
+        let mut fetched = self.0.strings_of_all(context, name, &unaffected).await?;
+        let asked = gated.iter().map(|selection| self.series_without_chunks(context, selection));
+        for Fetched { parts, notices } in ask_all(asked.collect()).await? {
+            let name = name.to_owned();
+            let parts = vec![context.compute(move || strings_in(&parts, &name)).await?];
+            fetched.add(Fetched { parts, notices });
+        }
+        Ok(fetched)
+    }
+}
+
+fn tombstones(context: &ReadContext, selection: &Selection, effect: Effect) -> TenantTombstones {
+    let mut all = context.sources.views.tombstones(&selection.tenants, effect);
+    let staged = context.request.staged.as_ref().filter(|it| selection.takes_tenant(&it.tenant));
+    all.extend(staged.map(|it| (it.tenant.clone(), it.tombstones.clone())));
+    all
+}
+
+/// A correction hides the old samples at once, but this node finds the new ones only when it has
+/// listed the bucket again.
+fn unlisted_correction(
+    context: &ReadContext,
+    selection: &Selection,
+    tombstones: &TenantTombstones,
+) -> Result<Vec<Notice>, ReadError> {
+    let times = TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms };
+    let each = tombstones.keys().filter_map(|it| context.sources.views.corrected_ms(it, times));
+    let Some(corrected_ms) = each.max() else { return Ok(Vec::new()) };
+    if context.sources.list_version().is_some_and(|(listed_ms, _)| listed_ms >= corrected_ms) {
+        return Ok(Vec::new());
+    }
+    let why = "this node has not listed the bucket since some samples were corrected";
+    context.accept_missing([Notice::Incomplete(why.to_owned())], false)
+}
+
+fn narrowed_to(
+    context: &ReadContext,
+    tenant: &TenantName,
+    matchers: impl IntoIterator<Item = Matcher>,
+    selection: &Selection,
+) -> Selection {
+    let mut selection = selection.clone();
+    // The last matcher says who pays for the read.
+    let tenant_label = &context.request.labels.tenant_label;
+    selection.tenants.insert(0, Matcher::equal(tenant_label, tenant.as_str()));
+    selection.matchers.extend(matchers);
+    selection
 }
 
 /// A time in which series with deleted ranges may have other samples.
@@ -80,189 +219,15 @@ fn zones(ranges: &BTreeSet<(i64, i64)>, selection: &Selection) -> Vec<Zone> {
     zones.collect()
 }
 
-impl<T> Answer<T> {
-    pub(super) fn add(&mut self, Answer { parts, mut warnings }: Answer<T>) {
-        self.parts.extend(parts);
-        warnings.retain(|warning| !self.warnings.contains(warning));
-        self.warnings.extend(warnings);
-    }
-}
-
-impl Fanout {
-    /// The selected series of the cluster without their deleted samples, not merged yet.
-    pub(super) async fn own_series(
-        &self,
-        selection: &Selection,
-    ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
-        if selection.labels_only {
-            return self.series_without_chunks(selection).await;
-        }
-        let (answer, changed) = self.without_deleted(selection, Effect::Hidden).await?;
-        if changed.is_empty() || !selection.latest_only {
-            return Ok(answer);
-        }
-        // The latest sample that is not deleted may be in an earlier chunk.
-        drop(answer);
-        let all = Selection { latest_only: false, ..selection.clone() };
-        Ok(self.without_deleted(&all, Effect::Hidden).await?.0)
-    }
-
-    async fn without_deleted(
-        &self,
-        selection: &Selection,
-        effect: Effect,
-    ) -> Result<(Answer<Vec<PackedSeries>>, Changed), ReadError> {
-        // Before the read: a deletion may be done by its end, and have left what was read.
-        let tombstones = self.tombstones(selection, effect);
-        let unlisted = self.unlisted_correction(selection, &tombstones)?;
-        let Answer { parts, mut warnings } = self.stored_series(selection).await?;
-        warnings.extend(unlisted);
-        let mut tombstones = Vec::from_iter(tombstones);
-        // Label calls ignore cutoffs to stay fast.
-        if effect == Effect::Hidden {
-            let (cutoffs, overtaken) = self.cutoffs(selection)?;
-            tombstones.extend(cutoffs);
-            warnings.extend(overtaken);
-        }
-        tombstones
-            .retain(|(tenant, own)| parts.iter().flatten().any(|part| part.may_match(tenant, own)));
-        let (mut parts, changed) = if tombstones.is_empty() {
-            (parts, Changed::new())
-        } else if parts.iter().all(|part| is_small(part, &self.slot)) {
-            hide(parts, &tombstones, selection)?
-        } else {
-            let selection = selection.clone();
-            self.compute(move || hide(parts, &tombstones, &selection)).await??
-        };
-        // A revision continues the series whose samples it replaces.
-        parts.iter_mut().flatten().for_each(|part| part.drop_label(REVISION_LABEL));
-        Ok((Answer { parts, warnings }, changed))
-    }
-
-    fn tombstones(&self, selection: &Selection, effect: Effect) -> TenantTombstones {
-        let mut all = self.sources.views.tombstones(&selection.tenants, effect);
-        let staged = self.slot.staged().filter(|it| selection.takes_tenant(&it.tenant));
-        all.extend(staged.map(|it| (it.tenant.clone(), it.tombstones.clone())));
-        all
-    }
-
-    /// The warning of a read that hides what a correction has replaced, and may lack its revision.
-    fn unlisted_correction(
-        &self,
-        selection: &Selection,
-        tombstones: &TenantTombstones,
-    ) -> Result<Vec<String>, ReadError> {
-        let times = TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms };
-        let each = tombstones.keys().filter_map(|it| self.sources.views.corrected_ms(it, times));
-        let Some(corrected_ms) = each.max() else { return Ok(Vec::new()) };
-        if self.sources.bucket.as_ref().is_some_and(|it| it.list_version().0 >= corrected_ms) {
-            return Ok(Vec::new());
-        }
-        let why = "this node has not listed the bucket since some samples were corrected";
-        self.accept_missing([Notice::Incomplete(why.to_owned())], false)
-    }
-
-    /// Such a read does not show when a series has samples. So each series with a deleted range is
-    /// dropped, and comes back if further reads find it outside of that range.
-    async fn series_without_chunks(
-        &self,
-        selection: &Selection,
-    ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
-        let tombstones = self.tombstones(selection, Effect::Stored);
-        let (mut answer, changed) = self.without_deleted(selection, Effect::Stored).await?;
-        let mut reads = Vec::new();
-        for (tenant, ranges) in &changed {
-            let gates = tombstones.get(tenant).into_iter().flat_map(|own| own.gates());
-            for gated in gates.map(|gate| self.narrowed_to(tenant, [gate.clone()], selection)) {
-                reads.extend(zones(ranges, selection).into_iter().map(|zone| Selection {
-                    start_ms: zone.start_ms,
-                    end_ms: zone.end_ms,
-                    labels_only: !zone.is_mixed,
-                    latest_only: false,
-                    ..gated.clone()
-                }));
-            }
-        }
-        let asked = reads.iter().map(|read| self.without_deleted(read, Effect::Stored));
-        for (mut more, _) in ask_all(asked.collect()).await? {
-            more.parts.iter_mut().flatten().for_each(PackedSeries::drop_chunks);
-            answer.add(more);
-        }
-        Ok(answer)
-    }
-
-    /// Values of a stored label, or the stored label names if `name` is "", of the series that have
-    /// samples which are not deleted.
-    pub(super) async fn own_strings(
-        &self,
-        name: &str,
-        selection: &Selection,
-    ) -> Result<Answer<BTreeSet<String>>, ReadError> {
-        if name == REVISION_LABEL {
-            return Ok(Answer { parts: Vec::new(), warnings: Vec::new() });
-        }
-        let mut answer = self.visible_strings(name, selection).await?;
-        for part in answer.parts.iter_mut().filter(|_| name.is_empty()) {
-            part.remove(REVISION_LABEL);
-        }
-        Ok(answer)
-    }
-
-    async fn visible_strings(
-        &self,
-        name: &str,
-        selection: &Selection,
-    ) -> Result<Answer<BTreeSet<String>>, ReadError> {
-        let mut tombstones = self.tombstones(selection, Effect::Stored);
-        tombstones.retain(|_, own| own.overlaps(selection.start_ms, selection.end_ms));
-        if tombstones.is_empty() {
-            return self.stored_strings(name, selection).await;
-        }
-        let names = tombstones.keys().map(TenantName::to_string).collect();
-        let others = self.without(names, selection.tenants.clone());
-        let mut unaffected = vec![Selection { tenants: others, ..selection.clone() }];
-        unaffected.retain(|_| self.scope.payer().is_none());
-        let mut gated = Vec::new();
-        for (tenant, own) in &tombstones {
-            let mut divided = divide(self.narrowed_to(tenant, [], selection), own);
-            unaffected.append(&mut divided.visible);
-            gated.append(&mut divided.mixed);
-        }
-        let mut answer = Answer { parts: Vec::new(), warnings: Vec::new() };
-        let asked = unaffected.iter().map(|selection| self.stored_strings(name, selection));
-        ask_all(asked.collect()).await?.into_iter().for_each(|more| answer.add(more));
-        let asked = gated.iter().map(|selection| self.series_without_chunks(selection));
-        for Answer { parts, warnings } in ask_all(asked.collect()).await? {
-            let name = name.to_owned();
-            let parts = vec![self.compute(move || strings_in(&parts, &name)).await?];
-            answer.add(Answer { parts, warnings });
-        }
-        Ok(answer)
-    }
-
-    fn narrowed_to(
-        &self,
-        tenant: &TenantName,
-        matchers: impl IntoIterator<Item = Matcher>,
-        selection: &Selection,
-    ) -> Selection {
-        let mut selection = selection.clone();
-        // The last matcher says who pays for the read.
-        selection.tenants.insert(0, Matcher::equal(&self.tenant_label, tenant.as_str()));
-        selection.matchers.extend(matchers);
-        selection
-    }
-}
-
 fn hide(
-    mut parts: Parts,
+    mut parts: Vec<PackedSeries>,
     tombstones: &[(TenantName, Arc<Tombstones>)],
     selection: &Selection,
-) -> Result<(Parts, Changed), ReadError> {
+) -> Result<(Vec<PackedSeries>, Changed), ReadError> {
     let mut changed = Changed::new();
     for (tenant, own) in tombstones {
         let mut ranges = BTreeSet::new();
-        for part in parts.iter_mut().flatten() {
+        for part in &mut parts {
             ranges.append(&mut part.hide(tenant, own, selection)?);
         }
         changed.extend((!ranges.is_empty()).then(|| (tenant.clone(), ranges)));
@@ -271,9 +236,9 @@ fn hide(
 }
 
 /// The pairs of a part include those of hidden series, so this goes by the series.
-fn strings_in(parts: &Parts, wanted: &str) -> BTreeSet<String> {
+fn strings_in(parts: &[PackedSeries], wanted: &str) -> BTreeSet<String> {
     let mut found = BTreeSet::new();
-    for part in parts.iter().flatten() {
+    for part in parts {
         let mut is_used = vec![false; part.pairs().len()];
         for group in part.groups() {
             let numbers = (0..group.len()).flat_map(|index| group.numbers(index));
@@ -296,8 +261,32 @@ fn strings_in(parts: &Parts, wanted: &str) -> BTreeSet<String> {
 mod tests {
     use proptest::collection::btree_set;
     use proptest::prelude::*;
+    use proto::tombstones::Tombstone;
 
     use super::*;
+    use crate::read::context::Staged;
+    use crate::read::fetch::fakes::{FakeStage, context_with, labels_in, selection};
+
+    #[tokio::test]
+    async fn a_series_is_listed_only_for_the_times_in_which_it_has_samples_left() {
+        let deleted = Tombstone::new("d", vec![Matcher::equal("job", "x")], i64::MIN, 10);
+        let tombstones = Arc::new(Tombstones::new(vec![deleted]));
+        let staged = Staged { tenant: TenantName::new("a").unwrap(), tombstones };
+        let context = context_with(|it| it.staged = Some(staged));
+        let mut inner = FakeStage::default();
+        inner.notices.push(Notice::Switching);
+        inner.replica.add("a", &[("__name__", "gone"), ("job", "x")], &[(5, 1.0)]);
+        inner.replica.add("a", &[("__name__", "cut"), ("job", "x")], &[(5, 1.0), (15, 1.0)]);
+        let stage = WithoutDeleted(inner);
+        for (end_ms, labels_only) in [(10, false), (10, true), (20, false), (20, true)] {
+            let of = Selection { end_ms, labels_only, ..selection(r#"{job="x"}"#) };
+            let fetched = stage.series(&context, &of).await.unwrap();
+            assert_eq!(fetched.notices, [Notice::Switching]);
+            assert_eq!(labels_in(fetched), [r#"cut{job="x"}"#][..usize::from(end_ms > 10)]);
+            let names = stage.strings(&context, "__name__", &of).await.unwrap().parts;
+            assert_eq!(Vec::from_iter(names.iter().flatten()), ["cut"][..usize::from(end_ms > 10)]);
+        }
+    }
 
     proptest! {
         #[test]

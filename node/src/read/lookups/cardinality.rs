@@ -3,20 +3,20 @@
 //! Owners alone cannot count: a series may be on fallbacks or former owners. So all nodes send the
 //! ids and labels of their series in small pages, and a query keeps only the ids and the counts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use prost::Message;
 use proto::labels::{METRIC_NAME, split_label};
-use proto::rpc::{HeadGroup, HeadPage, HeadPosition};
-use proto::{KeyedMap, Labels, Matcher, NodeId};
+use proto::rpc::{HeadGroup, HeadPage};
+use proto::{KeyedMap, Labels, Matcher};
 
-use super::fanout::Fanout;
-use super::names::Found;
-use super::sources::{Completeness, LocalReplica, TimeRange};
-use super::{Budget, QuerySlot, ReadError};
+use crate::read::context::{
+    Budget, Found, PageSink, ReadContext, ReadError, TimeRange, invalid_page,
+};
+use crate::read::evaluation::{QuerierError, RunningQuery};
+use crate::read::select::read_heads;
 
 /// Memory of an id, and of a label or tenant beside its text, in tables that are growing.
 const ID_BYTES: usize = 56;
@@ -102,15 +102,6 @@ impl Sieve {
         let reversed = pairs.iter().filter_map(|pair| self.reversed.get(*pair as usize));
         reversed.fold(self.failed, |failed, bits| failed ^ bits) == 0
     }
-}
-
-pub(super) fn invalid_page() -> ReadError {
-    ReadError::Damaged("a page of series in the answer is invalid".to_owned())
-}
-
-/// Takes the pages of all nodes. Several of them may bring the same series.
-pub(super) trait PageSink: Send {
-    fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError>;
 }
 
 impl PageSink for Tally {
@@ -232,102 +223,49 @@ fn greatest<const N: usize>(
     Ok(counts.into_iter().map(|(name, count)| (name.concat(), count)).collect())
 }
 
-/// Reads the pages of one source into the sink of all.
-#[derive(Clone)]
-struct PageReader {
-    tenants: Vec<Matcher>,
-    sink: Arc<Mutex<dyn PageSink>>,
-    slot: Arc<QuerySlot>,
-}
-
-impl PageReader {
-    /// Returns where the next page begins.
-    fn add(&self, mut page: HeadPage) -> Result<Option<HeadPosition>, ReadError> {
-        self.slot.check()?;
-        // A source that ignores the selection must not show another tenant's series.
-        page.groups.retain(|group| self.tenants.iter().all(|only| only.matches(&group.tenant)));
-        self.sink.lock().add(&page, &self.slot.budget)?;
-        Ok(page.next)
+impl RunningQuery<'_> {
+    /// The series in the memory of all nodes, with lists of at most `limit` entries.
+    pub async fn cardinality(&self, limit: usize) -> Result<Found<Cardinality>, QuerierError> {
+        self.cardinality_matching(&[], limit).await
     }
 
-    fn read_local(self, replica: &dyn LocalReplica) -> Result<(), ReadError> {
-        let mut next = Some(HeadPosition::default());
-        while let Some(from) = next {
-            next = self.add(replica.head_page(&self.tenants, &from)?)?;
-        }
-        Ok(())
-    }
-
-    async fn read_remote(
-        self,
-        fanout: &Fanout,
-        node: NodeId,
-    ) -> Result<((), Completeness), ReadError> {
-        let mut all = Completeness::complete();
-        let mut next = Some(HeadPosition::default());
-        while let Some(from) = next {
-            let asked = fanout.sources.remote.head_page(node, &self.tenants, from, &self.slot);
-            let (page, completeness) = asked.await?;
-            all = all.and(completeness);
-            let reader = self.clone();
-            let add = move || reader.add(HeadPage::decode(page).map_err(|_| invalid_page())?);
-            next = fanout.compute(add).await??;
-        }
-        Ok(((), all))
-    }
-}
-
-impl Fanout {
-    /// The series in memory of the reader's tenants, with lists of at most `limit` entries.
-    pub async fn cardinality(&self, limit: usize) -> Result<Found<Cardinality>, ReadError> {
-        self.cardinality_of(self.split(&[]).0, Vec::new(), limit).await
-    }
-
-    /// The same for the tenants and the stored labels that match.
-    pub(super) async fn cardinality_of(
+    /// The same for those tenants that match the matchers on the tenant label.
+    pub(crate) async fn cardinality_of(
         &self,
-        tenants: Vec<Matcher>,
-        matchers: Vec<Matcher>,
+        matchers: &[Matcher],
         limit: usize,
-    ) -> Result<Found<Cardinality>, ReadError> {
-        self.check_unrestricted()?;
-        if matchers.len() > MATCHERS_MAX {
-            return Err(ReadError::Limit(format!("the selector has over {MATCHERS_MAX} matchers")));
-        }
-        let tally = Arc::new(Mutex::new(Tally { matchers, ..Tally::default() }));
-        let warnings = self.read_heads(&tenants, tally.clone()).await?;
-        let budget = self.slot.budget.clone();
-        let items = self.compute(move || tally.lock().top(limit, &budget)).await??;
-        Ok(Found { items, warnings })
+    ) -> Result<Found<Cardinality>, QuerierError> {
+        let context = &self.pipeline.context;
+        self.read(count(context, context.split(matchers).0, Vec::new(), limit)).await
     }
 
-    /// Passes the series in memory of these tenants to `sink`, and returns the warnings.
-    pub(super) async fn read_heads(
+    /// The same for the series that match all matchers.
+    pub(crate) async fn cardinality_matching(
         &self,
-        tenants: &[Matcher],
-        sink: Arc<Mutex<dyn PageSink>>,
-    ) -> Result<BTreeSet<String>, ReadError> {
-        let own = self.page_reader(None, tenants, &sink);
-        let asked = self.ask(
-            TimeRange::TIMELESS,
-            tenants,
-            move |replica| own.read_local(replica),
-            |node| Box::pin(self.page_reader(Some(node), tenants, &sink).read_remote(self, node)),
-            None,
-        );
-        Ok(asked.await?.warnings.into_iter().collect())
+        matchers: &[Matcher],
+        limit: usize,
+    ) -> Result<Found<Cardinality>, QuerierError> {
+        let (tenants, labels) = self.pipeline.context.split(matchers);
+        self.read(count(&self.pipeline.context, tenants, labels, limit)).await
     }
+}
 
-    /// A reader for one node; `None` is this one.
-    fn page_reader(
-        &self,
-        node: Option<NodeId>,
-        tenants: &[Matcher],
-        sink: &Arc<Mutex<dyn PageSink>>,
-    ) -> PageReader {
-        let tenants = self.tenants_at(node, tenants);
-        PageReader { tenants, sink: sink.clone(), slot: self.slot.clone() }
+/// Counts the series whose tenants and stored labels match.
+pub(crate) async fn count(
+    context: &ReadContext,
+    tenants: Vec<Matcher>,
+    matchers: Vec<Matcher>,
+    limit: usize,
+) -> Result<Found<Cardinality>, ReadError> {
+    context.check_unrestricted()?;
+    if matchers.len() > MATCHERS_MAX {
+        return Err(ReadError::Limit(format!("the selector has over {MATCHERS_MAX} matchers")));
     }
+    let tally = Arc::new(Mutex::new(Tally { matchers, ..Tally::default() }));
+    let warnings = read_heads(context, &tenants, tally.clone()).await?;
+    let budget = context.slot.budget.clone();
+    let items = context.compute(move || tally.lock().top(limit, &budget)).await??;
+    Ok(Found { items, warnings })
 }
 
 #[cfg(test)]

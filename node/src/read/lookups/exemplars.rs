@@ -5,15 +5,14 @@ use std::collections::BTreeSet;
 
 use proto::{Exemplar, Labels, Matcher};
 use query::syntax::{Expr, ExprKind, ParseError, parse};
-use query::{Interner, ask_all};
+use query::{Dictionary, Interner};
+use storage::Selection;
 use storage::head::exemplars_in;
-use storage::{PackedSeries, Selection};
 
-use super::fanout::Fanout;
-use super::merge::{Merged, merge};
-use super::names::{Found, Selectors};
-use super::sources::TimeRange;
-use super::{Budget, QuerierError, ReadError, RunningQuery};
+use crate::read::context::{Budget, Found, ReadError, Selectors, TimeRange};
+use crate::read::evaluation::{QuerierError, RunningQuery};
+use crate::read::merge::Merged;
+use crate::read::select::{MergedRead, PairEnds, Pipeline, notices_of_state};
 
 /// Memory of an exemplar in an answer and in its text, beside labels.
 const EXEMPLAR_BYTES: usize = 192;
@@ -50,48 +49,40 @@ impl RunningQuery<'_> {
         selectors: &[Vec<Matcher>],
         times: TimeRange,
     ) -> Result<Found<Vec<SeriesExemplars>>, QuerierError> {
-        self.read(self.fanout.exemplars(selectors, times)).await
+        self.read(exemplars(&self.pipeline, selectors, times)).await
     }
 }
 
-impl Fanout {
-    async fn exemplars(
-        &self,
-        selectors: &[Vec<Matcher>],
-        times: TimeRange,
-    ) -> Result<Found<Vec<SeriesExemplars>>, ReadError> {
-        let view = self.sources.views.view();
-        // An earlier build would answer with samples.
-        if !self.sources.views.stores_exemplars() {
-            // A node that joins has an old state, too.
-            let warnings = self.warnings_of_state(view)?.into_iter().collect();
-            return Ok(Found { items: Vec::new(), warnings });
-        }
-        let asked = selectors.iter().map(|matchers| {
-            self.shown_series(Selection { exemplars: true, ..self.selection(matchers, times) })
-        });
-        let mut warnings = BTreeSet::new();
-        let mut parts: Vec<PackedSeries> = Vec::new();
-        for answer in ask_all(asked.collect()).await? {
-            warnings.extend(answer.warnings);
-            parts.extend(answer.parts.into_iter().flatten());
-        }
-        let rules = self.rules();
-        let workers = self.sources.local.workers();
-        let slot = self.slot.clone();
-        let merged = self.compute(move || {
-            let mut names = Interner::default();
-            let merged = merge(parts, &rules, &mut names, workers, &slot)?;
-            let series = (0..merged.len()).map(|index| {
-                slot.check()?;
-                read_series(&merged, index, &names, &slot.budget)
-            });
-            let mut series = series.collect::<Result<Vec<_>, ReadError>>()?;
-            series.sort_by(|a, b| a.labels.cmp(&b.labels));
-            Ok::<_, ReadError>(series)
-        });
-        Ok(Found { items: merged.await??, warnings })
+async fn exemplars(
+    pipeline: &Pipeline,
+    selectors: &[Vec<Matcher>],
+    times: TimeRange,
+) -> Result<Found<Vec<SeriesExemplars>>, ReadError> {
+    let context = &pipeline.context;
+    let view = context.sources.views.view();
+    // A node of an earlier release would respond with samples.
+    if !context.sources.views.stores_exemplars() {
+        // A node that has just joined may only have an old state.
+        let warnings = context.report(notices_of_state(context, view)?).into_iter().collect();
+        return Ok(Found { items: Vec::new(), warnings });
     }
+    let each = selectors.iter().map(|matchers| context.selection(matchers, times));
+    let selections = Vec::from_iter(each.map(|it| Selection { exemplars: true, ..it }));
+    let names = Dictionary::new();
+    let MergedRead { merged, warnings, .. } =
+        pipeline.series(&selections, &context.request.labels, PairEnds::Unneeded, &names).await?;
+    let slot = context.slot.clone();
+    let items = context.compute(move || {
+        let names = names.lock();
+        let series = (0..merged.len()).map(|index| {
+            slot.check()?;
+            read_series(&merged, index, &names, &slot.budget)
+        });
+        let mut series = series.collect::<Result<Vec<_>, ReadError>>()?;
+        series.sort_by(|a, b| a.labels.cmp(&b.labels));
+        Ok::<_, ReadError>(series)
+    });
+    Ok(Found { items: items.await??, warnings: warnings.into_iter().collect() })
 }
 
 fn read_series(
@@ -120,8 +111,8 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
+    use crate::read::context::{ReadView, Views};
     use crate::read::fakes::{fanout, sources};
-    use crate::read::sources::{ReadView, Views};
 
     struct OldState(ReadView);
 
@@ -140,7 +131,8 @@ mod tests {
         for (is_lease_valid, warnings) in [(true, 0), (false, 1)] {
             let mut sources = sources(3, 2, Vec::new());
             sources.views = Arc::new(OldState(ReadView { is_lease_valid, ..sources.views.view() }));
-            let found = fanout(sources, u64::MAX).exemplars(&[], TimeRange::ALWAYS).await.unwrap();
+            let pipeline = fanout(sources, u64::MAX).pipeline();
+            let found = exemplars(&pipeline, &[], TimeRange::ALWAYS).await.unwrap();
             assert_eq!((found.items.len(), found.warnings.len()), (0, warnings));
         }
     }

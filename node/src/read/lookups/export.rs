@@ -7,20 +7,17 @@ mod chunks;
 mod totals;
 pub(crate) mod wire;
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use query::{Aggregate, Columns, Interner, PairId, ask_all};
-use storage::PackedSeries;
+use query::{Aggregate, Columns, Dictionary, Interner, PairId};
+use storage::Selection;
 
-use super::merge::pairs::Extent;
-use super::merge::{Merged, merge};
-use super::names::{Found, Selectors};
-use super::queryable::resolution_notice;
-use super::samples::Wanted;
-use super::sources::TimeRange;
-use super::{Notice, QuerierError, QuerySlot, ReadError, RunningQuery};
+use crate::read::context::{Found, Notice, QuerySlot, ReadError, Selectors, TimeRange};
+use crate::read::decode::samples::Wanted;
+use crate::read::evaluation::{QuerierError, RunningQuery};
+use crate::read::merge::Merged;
+use crate::read::select::{MergedRead, PairEnds};
 
 pub use chunks::ChunkForm;
 
@@ -108,30 +105,35 @@ impl RunningQuery<'_> {
         request: ExportRequest,
         write: impl FnOnce(&Export) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<Found<T>, QuerierError> {
-        self.screen_export(&request).await?;
-        let Found { items: parts, warnings } = self.read(self.select_parts(&request)).await?;
-        let resolution_max_ms = self.fanout.resolution_max_ms;
-        let rules = self.fanout.rules();
-        let workers = self.parts.workers;
+        let ExportRequest { times, aggregate, labels_only, latest_only, .. } = request;
+        self.screen_export(&request.selectors, times, labels_only).await?;
+        let context = &self.pipeline.context;
+        let resolution_max_ms = context.request.resolution_max_ms;
+        let selectors = request.selectors.iter().filter(|_| times.start_ms <= times.end_ms);
+        let selections = Vec::from_iter(selectors.map(|matchers| Selection {
+            labels_only,
+            latest_only,
+            resolution_max_ms,
+            ..context.selection(matchers, times)
+        }));
+        let needs_markers = !labels_only && aggregate != Aggregate::Counter;
+        let ends = if needs_markers { PairEnds::FromSelected } else { PairEnds::Unneeded };
+        let rules = &context.request.labels;
+        let names = Dictionary::new();
+        let MergedRead { merged, warnings, sample_notices } =
+            self.read(self.pipeline.series(&selections, rules, ends, &names)).await?;
+        // It holds only for the series whose chunks turn out to need that data.
+        let coarser = sample_notices.into_iter().find(Notice::is_coarser);
+        let hidden_name = request.hides_tenant.then(|| rules.tenant_label.clone());
         let slot = self.slot().clone();
-        slot.note(self.fanout.replica_notices(&parts));
-        self.fanout.note_unrestored();
         let written = self.compute(move || {
-            let ExportRequest { times, aggregate, hides_tenant, keeps_deltas, .. } = request;
-            let coarser = resolution_notice(&parts, resolution_max_ms).filter(Notice::is_coarser);
-            let mut names = Interner::default();
-            let mut merged = merge(parts, &rules, &mut names, workers, &slot)?;
-            let extent = Extent { times, latest_only: request.latest_only, is_piece: false };
-            let needs_markers = !request.labels_only && aggregate != Aggregate::Counter;
-            if needs_markers && merged.may_have_pairs(extent) {
-                merged.survey = Some(merged.survey_pairs(extent, &names, workers)?);
-            }
+            let names = std::mem::take(&mut *names.lock());
             let mut export = Export {
                 merged,
-                delta: names.delta_pair().filter(|_| !keeps_deltas),
+                delta: names.delta_pair().filter(|_| !request.keeps_deltas),
                 names,
                 entries: Vec::new(),
-                hidden_name: hides_tenant.then_some(rules.tenant_label),
+                hidden_name,
                 wanted: Wanted { times, aggregate, resolution_max_ms },
                 takes_counters: request.takes_counters,
                 mixes_aggregates: request.mixes_aggregates,
@@ -144,29 +146,7 @@ impl RunningQuery<'_> {
             write(&export)
         });
         let items = written.await?.map_err(|error| self.counted(error.into()))?;
-        Ok(Found { items, warnings })
-    }
-
-    async fn select_parts(
-        &self,
-        request: &ExportRequest,
-    ) -> Result<Found<Vec<PackedSeries>>, ReadError> {
-        let mut found = Found { items: Vec::new(), warnings: BTreeSet::new() };
-        if request.times.start_ms > request.times.end_ms {
-            return Ok(found);
-        }
-        let asked = request.selectors.iter().map(|matchers| {
-            let mut selection = self.fanout.selection(matchers, request.times);
-            selection.labels_only = request.labels_only;
-            selection.latest_only = request.latest_only;
-            selection.resolution_max_ms = self.fanout.resolution_max_ms;
-            self.fanout.shown_series(selection)
-        });
-        for answer in ask_all(asked.collect()).await? {
-            found.warnings.extend(answer.warnings);
-            found.items.extend(answer.parts.into_iter().flatten());
-        }
-        Ok(found)
+        Ok(Found { items, warnings: warnings.into_iter().collect() })
     }
 }
 

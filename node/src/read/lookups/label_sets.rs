@@ -3,8 +3,8 @@
 use proto::Labels;
 use query::{Interner, PairId};
 
-use super::merge::Merged;
-use super::{Budget, ReadError};
+use crate::read::context::{Budget, ReadError};
+use crate::read::merge::Merged;
 
 /// Room for the end of an answer, so that a large one is not copied for it.
 const END_BYTES: usize = 1 << 10;
@@ -19,7 +19,7 @@ pub(crate) struct LabelSets {
 
 impl LabelSets {
     /// `names` is the dictionary of `merged`.
-    pub(super) fn sorted(merged: Merged, names: Interner) -> LabelSets {
+    pub(crate) fn sorted(merged: Merged, names: Interner) -> LabelSets {
         let ranks = names.ranks();
         let ranks_of = |index: usize| merged.pairs(index).iter().map(|pair| ranks[*pair as usize]);
         let mut order: Vec<usize> = (0..merged.len()).collect();
@@ -44,7 +44,7 @@ impl LabelSets {
     }
 
     /// Each set with its own bytes.
-    pub(super) fn to_labels(&self, budget: &Budget) -> Result<Vec<Labels>, ReadError> {
+    pub(crate) fn to_labels(&self, budget: &Budget) -> Result<Vec<Labels>, ReadError> {
         let mut sets = Vec::with_capacity(self.order.len());
         for pairs in self.iter() {
             let set = self.names.labels(pairs);

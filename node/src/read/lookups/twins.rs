@@ -11,9 +11,9 @@ use proto::SeriesId;
 use proto::labels::split_label;
 use proto::rpc::HeadPage;
 
-use super::cardinality::{PageSink, invalid_page};
-use super::names::Found;
-use super::{Budget, QuerierError, ReadError, RunningQuery};
+use crate::read::context::{Budget, Found, PageSink, ReadError, invalid_page};
+use crate::read::evaluation::{QuerierError, RunningQuery};
+use crate::read::select::read_heads;
 
 mod estimate;
 
@@ -151,11 +151,12 @@ fn shared(texts: &mut BTreeSet<Arc<str>>, text: &[u8], bytes: &mut usize) -> Arc
 impl RunningQuery<'_> {
     /// What each of the reader's tenants would save if it stored its HA pairs once.
     pub(crate) async fn twins(&self) -> Result<Found<BTreeMap<String, Estimate>>, QuerierError> {
-        self.fanout.check_unrestricted()?;
+        let context = &self.pipeline.context;
+        context.check_unrestricted()?;
         let replica_labels = self.parts.settings.replica_labels.clone();
         let sampler = Arc::new(Mutex::new(Sampler { replica_labels, ..Sampler::default() }));
-        let (tenants, _) = self.fanout.split(&[]);
-        let warnings = self.read(self.fanout.read_heads(&tenants, sampler.clone())).await?;
+        let (tenants, _) = context.split(&[]);
+        let warnings = self.read(read_heads(context, &tenants, sampler.clone())).await?;
         let items = self.compute(move || sampler.lock().estimates()).await?;
         Ok(Found { items, warnings })
     }

@@ -1,5 +1,5 @@
 //! Compares the series of HA pairs before they are read: when one of them ends can depend on the
-//! others. [`crate::read::ha_pairs::ends`] has the rule.
+//! others. [`crate::read::decode::ha_pairs::ends`] has the rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -12,12 +12,12 @@ use storage::ChunkView;
 
 use super::Merged;
 use super::placing::ITEM_SERIES;
-use crate::read::ReadError;
-use crate::read::ha_pairs::LOOKBACK_MS;
-use crate::read::ha_pairs::ends::{Copies, Family, SERVERS_MAX};
-use crate::read::queryable::MERGED_AT_ONCE_MAX;
-use crate::read::samples::{Wanted, decode, follow_with_ends, has_marker, read_each, read_steady};
-use crate::read::sources::TimeRange;
+use crate::read::context::{MERGED_AT_ONCE_MAX, ReadError, TimeRange};
+use crate::read::decode::ha_pairs::LOOKBACK_MS;
+use crate::read::decode::ha_pairs::ends::{Copies, Family, SERVERS_MAX};
+use crate::read::decode::samples::{
+    Wanted, decode, follow_with_ends, has_marker, read_each, read_steady,
+};
 
 /// Together with the tenant, these labels name a target.
 const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];

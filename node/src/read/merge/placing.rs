@@ -8,8 +8,8 @@ use proto::HashKey;
 use query::{Interner, NameId, PairId};
 use storage::PackedSeries;
 
-use super::LabelRules;
-use crate::read::shown::EXPORTED;
+use crate::read::context::LabelRules;
+use crate::read::context::label_rules::EXPORTED;
 
 /// Most series in one item of work.
 pub(super) const ITEM_SERIES: usize = 1024;

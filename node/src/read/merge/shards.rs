@@ -12,9 +12,9 @@ use storage::head::ENCODING_EXEMPLARS;
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
-use super::{Copy, LabelRules, Merged};
-use crate::read::Notice;
-use crate::read::replica_labels::{FIRST_SHARD, shard_of};
+use super::{Copy, Merged};
+use crate::read::context::replica_labels::{FIRST_SHARD, shard_of};
+use crate::read::context::{LabelRules, Notice};
 
 /// A target that moves to another shard is scraped by both for at most this long.
 const HANDOVER_MS_MAX: i64 = 5 * 60_000;

@@ -7,9 +7,9 @@ use query::{Interner, PairId};
 use storage::PackedSeries;
 use storage::packed::PackedGroup;
 
+use super::Merge;
 use super::placing::hash_of;
-use super::{LabelRules, Merge};
-use crate::read::Notice;
+use crate::read::context::{LabelRules, Notice};
 
 impl Merge {
     /// Names a label without which a series is there a second time.

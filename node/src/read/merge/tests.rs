@@ -13,8 +13,8 @@ use storage::head::{Head, HeadOptions};
 use storage::{Chunk, Selection, SeriesChunks};
 
 use super::*;
-use crate::read::ha_pairs::follow_one;
-use crate::read::sources::TimeRange;
+use crate::read::context::TimeRange;
+use crate::read::decode::ha_pairs::follow_one;
 
 fn chunk(min_ms: i64, data: &'static [u8]) -> Chunk {
     Chunk { min_ms, max_ms: min_ms + 1, encoding: 1, data: Bytes::from_static(data) }

@@ -1,67 +1,74 @@
 //! Reads `up` and the successors of series, where a selector's own series leave an end in doubt.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
 use proto::labels::METRIC_NAME;
 use proto::{MatchOp, Matcher};
-use query::{Dictionary, Interner, SelectRequest, Workers};
+use query::{Dictionary, Interner, Workers};
 use storage::Selection;
 
+use super::{PairEnds, Pipeline};
+use crate::read::context::{LabelRules, ReadError, TimeRange};
+use crate::read::fetch::Stage;
 use crate::read::merge::pairs::{Extent, SELECTING_LABELS, SELECTING_VALUES_MAX};
-use crate::read::merge::{LabelRules, Merged, merge};
-use crate::read::sources::TimeRange;
-use crate::read::{Fanout, ReadError};
+use crate::read::merge::{Merged, merge};
 
 /// Memory of one further read. Each piece of a large query may need one.
 const EVIDENCE_BYTES_MAX: u64 = 4 << 20;
 
-impl Fanout {
-    /// Prepares the series of an instant selector, so that those of HA pairs end at the right time.
-    pub(in crate::read) async fn with_survey(
+impl Pipeline {
+    /// Compares the series of HA pairs with each other, so that each ends at the right time.
+    pub(super) async fn with_pair_ends(
         &self,
         merged: Merged,
-        request: &SelectRequest,
-        rules: LabelRules,
+        selection: &Selection,
+        rules: &LabelRules,
+        ends: PairEnds,
         dictionary: &Dictionary,
     ) -> Result<Merged, ReadError> {
         let extent = Extent {
-            times: TimeRange { start_ms: request.start_ms, end_ms: request.end_ms },
-            latest_only: request.latest_only,
-            is_piece: self.slot.is_piece(),
+            times: TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms },
+            latest_only: selection.latest_only,
+            is_piece: self.context.slot.is_piece(),
         };
-        // Range selectors ignore stale markers.
-        if request.range_ms > 0 || request.labels_only || !merged.may_have_pairs(extent) {
+        if !merged.may_have_pairs(extent) {
             return Ok(merged);
         }
-        let workers = self.sources.local.workers();
+        let workers = self.context.sources.workers();
         let dictionary = dictionary.clone();
-        let surveyed = self.compute(move || {
+        let surveyed = self.context.compute(move || {
             let survey = merged.survey_pairs(extent, &dictionary.lock(), workers);
             (merged, survey)
         });
         let (mut merged, survey) = surveyed.await?;
         let mut survey = survey?;
-        if let Some(times) = survey.disputed_times {
+        if let Some(times) = survey.disputed_times.filter(|_| ends == PairEnds::WithFurtherReads) {
             let labels = SELECTING_LABELS.iter().zip(&survey.disputed_values);
             let matchers = labels.filter_map(|(name, values)| one_of(name, values)).collect();
-            let siblings = Selection { matchers, ..self.selection(&request.matchers, times) };
+            let siblings = Selection {
+                tenants: selection.tenants.clone(),
+                matchers,
+                start_ms: times.start_ms,
+                end_ms: times.end_ms,
+                ..Selection::default()
+            };
             let mut up = siblings.clone();
             up.matchers.retain(|matcher| matcher.name() != METRIC_NAME);
             up.matchers.push(Matcher::equal(METRIC_NAME, "up"));
             // If these reads fail, a series at worst lasts as long as one of the servers shows it.
-            if let Ok((up, names)) = self.read_evidence(up, &rules).await {
-                let completed = self.compute(move || {
+            if let Ok((up, names)) = self.read_evidence(up, rules).await {
+                let completed = self.context.compute(move || {
                     let _ = survey.add_up(&up, &names);
                     survey
                 });
                 survey = completed.await?;
             }
             if survey.needs_siblings()
-                && let Ok((siblings, names)) = self.read_evidence(siblings, &rules).await
+                && let Ok((siblings, names)) = self.read_evidence(siblings, rules).await
             {
                 let extent = Extent { times, ..extent };
-                let wider = self.compute(move || siblings.survey_pairs(extent, &names, workers));
+                let wider =
+                    self.context.compute(move || siblings.survey_pairs(extent, &names, workers));
                 wider.await?.into_iter().for_each(|wider| survey.add(wider));
             }
         }
@@ -75,15 +82,15 @@ impl Fanout {
         mut selection: Selection,
         rules: &LabelRules,
     ) -> Result<(Merged, Interner), ReadError> {
-        let mut slot = self.slot.part(EVIDENCE_BYTES_MAX.min(self.slot.budget.left() / 2));
+        let mut slot =
+            self.context.slot.part(EVIDENCE_BYTES_MAX.min(self.context.slot.budget.left() / 2));
         slot.sharded = None;
-        let slot = Arc::new(slot);
+        let part = self.part(slot).strict();
+        let slot = part.context.slot.clone();
         selection.budget = Some(slot.budget.clone());
-        let fanout = Fanout { slot: slot.clone(), partial_response: false, ..self.clone() };
-        let parts = Box::pin(fanout.shown_series(selection)).await?.parts;
+        let parts = part.stages().series(&part.context, &selection).await?.parts;
         let rules = rules.clone();
-        let merged = self.compute(move || {
-            let parts = parts.into_iter().flatten().collect();
+        let merged = self.context.compute(move || {
             let mut names = Interner::default();
             Ok((merge(parts, &rules, &mut names, Workers::one(), &slot)?, names))
         });

@@ -4,14 +4,13 @@ use proto::rpc::{self, LabelMatcher};
 use proto::{Matcher, MetadataEntry, MetricType, Regexes, TenantName};
 use storage::Selection;
 
-use super::ReadError;
-use super::scope::{op_number, op_of};
-use super::sources::{Completeness, FamilyMetadata};
+use crate::read::context::scope::{op_number, op_of};
+use crate::read::context::{Completeness, FamilyMetadata, ReadError};
 
 /// Most matchers in one request of a peer.
 pub const MATCHERS_MAX: usize = 10_000;
 
-pub(super) fn matchers_out(matchers: &[Matcher]) -> Vec<LabelMatcher> {
+pub(crate) fn matchers_out(matchers: &[Matcher]) -> Vec<LabelMatcher> {
     matchers
         .iter()
         .map(|matcher| LabelMatcher {
@@ -24,7 +23,7 @@ pub(super) fn matchers_out(matchers: &[Matcher]) -> Vec<LabelMatcher> {
 
 /// The matchers of a request. Equal regular expressions are compiled once; as that may take long,
 /// call this on a pool for blocking work.
-pub(super) fn matchers_in(
+pub(crate) fn matchers_in(
     matchers: &[LabelMatcher],
     regexes: &mut Regexes,
 ) -> Result<Vec<Matcher>, tonic::Status> {
@@ -49,7 +48,7 @@ pub(crate) fn completeness_out(completeness: Completeness) -> rpc::Completeness 
 }
 
 /// A peer that did not state its completeness counts as incomplete.
-pub(super) fn completeness_in(completeness: Option<rpc::Completeness>) -> Completeness {
+pub(crate) fn completeness_in(completeness: Option<rpc::Completeness>) -> Completeness {
     completeness.map_or_else(
         || Completeness::partial("its answer ended early"),
         |a| Completeness {
@@ -60,7 +59,7 @@ pub(super) fn completeness_in(completeness: Option<rpc::Completeness>) -> Comple
     )
 }
 
-pub(super) fn metadata_out(family: FamilyMetadata) -> rpc::TenantMetadata {
+pub(crate) fn metadata_out(family: FamilyMetadata) -> rpc::TenantMetadata {
     let FamilyMetadata { tenant, entry } = family;
     rpc::TenantMetadata {
         tenant: tenant.as_str().to_owned(),
@@ -71,7 +70,7 @@ pub(super) fn metadata_out(family: FamilyMetadata) -> rpc::TenantMetadata {
     }
 }
 
-pub(super) fn metadata_in(family: rpc::TenantMetadata) -> Result<FamilyMetadata, ReadError> {
+pub(crate) fn metadata_in(family: rpc::TenantMetadata) -> Result<FamilyMetadata, ReadError> {
     let tenant = TenantName::new(&family.tenant);
     let tenant = tenant.map_err(|error| ReadError::Damaged(error.to_string()))?;
     let entry = MetadataEntry {
@@ -84,7 +83,7 @@ pub(super) fn metadata_in(family: rpc::TenantMetadata) -> Result<FamilyMetadata,
 }
 
 /// The question for a peer's series as the peer takes it.
-pub(super) fn selection_in(
+pub(crate) fn selection_in(
     matchers: &[LabelMatcher],
     tenants: &[LabelMatcher],
     start_ms: i64,

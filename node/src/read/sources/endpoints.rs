@@ -33,9 +33,8 @@ use crate::config::Config;
 use crate::env::{Env, Listen, run_blocking};
 use discovery::Discovered;
 use file::{EndpointsFile, Entry};
-pub(crate) use matching::VIA_LABEL;
-pub(crate) use reading::Reach;
-pub(super) use reading::Reachable;
+pub(crate) use matching::{VIA_LABEL, split_via};
+pub(crate) use reading::Reachable;
 use store::Remembered;
 pub(crate) use store::{CLUSTER_KEY, Store, TENANT_LABEL_KEY};
 

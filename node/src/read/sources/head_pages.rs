@@ -61,7 +61,7 @@ impl PageBuilder {
 
 /// The page that begins at `from`, with the series of the tenants that match. It lacks the series
 /// whose samples in the head are all deleted.
-pub(super) fn page_of(
+pub(crate) fn page_of(
     head: &Head,
     tenants: &[Matcher],
     tombstones: &TenantTombstones,

@@ -12,11 +12,11 @@ use storage::shards::ShardFilter;
 use storage::{Selection, StorageError};
 use ulid::Ulid;
 
-use super::sources::{
+use crate::config::NodeConfig;
+use crate::read::context::{
     Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage, MetadataSelection,
     TimeRange,
 };
-use crate::config::NodeConfig;
 
 /// The name of the label that nodes have by default.
 const NODE_LABEL: &str = "receive_replica";
@@ -36,13 +36,6 @@ impl LabeledReplica {
                 || config.query.replica_labels.contains(name);
             !is_of_node && !value.is_empty()
         });
-        LabeledReplica::showing(replica, labels)
-    }
-
-    pub(super) fn showing(
-        replica: Arc<dyn LocalReplica>,
-        labels: BTreeMap<String, String>,
-    ) -> LabeledReplica {
         LabeledReplica { replica, labels }
     }
 }

@@ -18,12 +18,11 @@ use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
 use super::head_pages::page_of;
-use super::metadata::held_bytes;
-use super::sources::{
-    Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage, MetadataSelection,
-    TimeRange, Views,
-};
 use crate::damage::{Cause, JournalDamage};
+use crate::read::context::{
+    Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage, MetadataSelection,
+    TimeRange, Views, held_bytes,
+};
 
 /// One thread finds this many series before others help: starting a thread costs as much as reading
 /// some hundred series.

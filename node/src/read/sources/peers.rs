@@ -19,15 +19,14 @@ use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
 use super::convert::{completeness_in, matchers_out, metadata_in};
-use super::distributed::versioned;
 use super::restarts::Restarts;
-use super::sources::{
-    Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_HEAD_PAGES, RemoteReplicas,
+use super::versioned::versioned;
+use super::wire;
+use crate::read::context::calls::{Calls, Selected};
+use crate::read::context::{
+    Budget, Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_HEAD_PAGES,
+    QuerySlot, ReadError, RemoteReplicas,
 };
-use super::{Budget, QuerySlot, ReadError, wire};
-use calls::{Calls, Selected};
-
-pub(super) mod calls;
 
 /// Most bytes of series that the thread of a request decodes itself; more would hold up the other
 /// requests of that thread.
@@ -234,7 +233,7 @@ impl RemoteReplicas for PeerReplicas {
     }
 }
 
-pub(super) fn request_of(selection: &Selection, slot: &QuerySlot) -> SelectRequest {
+pub(crate) fn request_of(selection: &Selection, slot: &QuerySlot) -> SelectRequest {
     SelectRequest {
         header: None,
         matchers: matchers_out(&selection.matchers),
@@ -265,7 +264,7 @@ fn select_error(status: tonic::Status, budget: Option<&Budget>) -> ReadError {
 }
 
 /// Decodes the series of a message, on the pool if they are many.
-pub(super) async fn decode(
+pub(crate) async fn decode(
     encoded: Vec<Bytes>,
     budget: Option<Arc<Budget>>,
     slot: &Arc<QuerySlot>,

@@ -30,7 +30,7 @@ impl Restarts {
 
     /// The latest time of a sample that a node may have held before its last restart, as far as its
     /// responses have shown.
-    pub(super) fn last_ms(&self, node: NodeId) -> i64 {
+    pub(crate) fn last_ms(&self, node: NodeId) -> i64 {
         self.0.lock().get(&node).copied().unwrap_or(i64::MIN)
     }
 
@@ -42,7 +42,7 @@ impl Restarts {
     }
 
     /// Records what a peer's response says. Older releases say nothing, and are never relied on.
-    pub(super) fn learn<T>(&self, node: NodeId, response: Response<T>) -> T {
+    pub(crate) fn learn<T>(&self, node: NodeId, response: Response<T>) -> T {
         let header = response.metadata().get(HEADER);
         let last_ms = header.and_then(|value| value.to_str().ok()?.parse().ok());
         self.0.lock().insert(node, last_ms.unwrap_or(i64::MAX));

@@ -18,10 +18,12 @@ use tonic::Status;
 use ulid::Ulid;
 
 use super::convert::{completeness_out, matchers_in, metadata_out, selection_in};
-use super::distributed::{Search, unversioned, versioned};
-use super::scope::payer_of;
-use super::sources::{Completeness, LocalReplica, MetadataPage, MetadataSelection, TimeRange};
-use super::{Admission, QuerySlot};
+use super::search::Search;
+use super::versioned::{unversioned, versioned};
+use crate::read::context::scope::payer_of;
+use crate::read::context::{
+    Admission, Completeness, LocalReplica, MetadataPage, MetadataSelection, QuerySlot, TimeRange,
+};
 use messages::Responses;
 
 mod messages;
@@ -213,7 +215,7 @@ pub async fn tenants(
 }
 
 /// The replica's label names if `name` is "", else the values of that label.
-pub(super) fn names_or_values(
+pub(crate) fn names_or_values(
     replica: &dyn LocalReplica,
     name: &str,
     selection: &Selection,
@@ -247,7 +249,7 @@ async fn on_pool<T: Send + 'static>(
 }
 
 /// Runs a read of these times, and says whether the replica had all of their samples.
-pub(super) fn judged<T, E>(
+pub(crate) fn judged<T, E>(
     replica: &dyn LocalReplica,
     times: TimeRange,
     read: impl FnOnce() -> Result<T, E>,

@@ -9,8 +9,7 @@ use storage::bucket::{BucketIndex, ListedBlock};
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
 
-use super::ReadError;
-use super::sources::{BucketReader, BucketShare, Completeness, TimeRange};
+use crate::read::context::{BucketReader, BucketShare, Completeness, ReadError, TimeRange};
 
 /// Describes a block that the list misses during a move. Queries still warn: the block may have
 /// left the disks.

@@ -1,21 +1,13 @@
 //! After the standby of an HA pair has taken over, nodes store its kept requests one by one. A read
 //! in that time may see a series beside its successor, so queries wait briefly, and then warn.
 
-use std::time::Duration;
-
 use cluster::Servers;
 use cluster::state::Pair;
-use query::{Engine, QueryTimes};
-use tokio::time::{Instant, sleep};
-
-use super::{Querier, QueryOptions, QueryParts};
 
 /// Heartbeats take this long to tell all nodes that one of them is still storing kept requests.
 pub(crate) const NEWS_MS: i64 = 3_000;
 /// A switch stores no older samples, and takes no longer.
 const REACH_MS: i64 = 10 * 60_000;
-const WAIT_MAX: Duration = Duration::from_secs(10);
-const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Reads that begin before the returned time may see only a part of what a switch stores.
 pub(crate) fn settles_ms(pair: &Pair, servers: &Servers, now_ms: i64) -> i64 {
@@ -27,42 +19,9 @@ pub(crate) fn settles_ms(pair: &Pair, servers: &Servers, now_ms: i64) -> i64 {
 }
 
 /// Whether a switch of this pair can matter to a read that ends at this time.
-pub(super) fn may_affect(pair: &Pair, end_ms: i64, now_ms: i64) -> bool {
+pub(crate) fn may_affect(pair: &Pair, end_ms: i64, now_ms: i64) -> bool {
     let began_ms = pair.successor().map(|_| now_ms).or(pair.switch_times_ms().next());
     began_ms.is_some_and(|began_ms| began_ms.min(end_ms) > now_ms - REACH_MS)
-}
-
-impl Querier {
-    /// This comes before [`Querier::admit`], so that the wait takes no slot from other tenants.
-    pub(crate) async fn await_switches(
-        &self,
-        options: &mut QueryOptions,
-        query: &str,
-        times: QueryTimes,
-    ) {
-        let QueryParts { sources, tenant_label, settings, blocking, .. } = &self.parts;
-        let (tenants, _) = options.scope.split(tenant_label, &[]);
-        if !sources.views.is_switching(&tenants, i64::MAX, Duration::ZERO) {
-            return;
-        }
-        let began = Instant::now();
-        let timeout = options.timeout.min(settings.timeout);
-        let engine = Engine::new(self.engine_options(options));
-        let query = query.to_owned();
-        let Some(Ok(plan)) = blocking.run(move || engine.prepare(&query, times)).await else {
-            return;
-        };
-        let reads = plan.requests().iter();
-        let reads = reads.map(|it| (options.scope.split(tenant_label, &it.matchers).0, it.end_ms));
-        let reads = Vec::from_iter(reads);
-        drop(plan);
-        while began.elapsed() < WAIT_MAX.min(timeout / 2)
-            && reads.iter().any(|(of, ms)| sources.views.is_switching(of, *ms, Duration::ZERO))
-        {
-            sleep(LOOK_EVERY).await;
-        }
-        options.timeout = timeout.saturating_sub(began.elapsed());
-    }
 }
 
 #[cfg(test)]

@@ -1,20 +1,15 @@
 //! Sums up series and stored bytes by tenant and by the values of one label. See ADR 0066.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use cluster::state::Cutoffs;
-use parking_lot::Mutex;
-use proto::labels::{METRIC_NAME, split_label};
-use proto::rpc::HeadPage;
-use proto::{KeyedMap, MatchOp, Matcher};
+use proto::labels::METRIC_NAME;
+use proto::{MatchOp, Matcher};
 use serde::{Deserialize, Serialize};
 use storage::Selection;
 use storage::usage::Grouping;
 
-use super::cardinality::{PageSink, invalid_page};
-use super::sources::TimeRange;
-use super::{Budget, Notice, QuerierError, ReadError, RunningQuery};
+use crate::read::context::{Budget, ReadError, TimeRange};
 
 mod blocks;
 
@@ -22,8 +17,6 @@ pub(crate) use blocks::Meter;
 
 /// Memory of a row or a range beside its text, with its copies on the way to the response.
 const ROW_BYTES: usize = 400;
-/// Memory of a series' id in a table that is growing.
-const ID_BYTES: usize = 56;
 
 type WrittenMatchers = Vec<(String, MatchOp, String)>;
 
@@ -31,7 +24,7 @@ type WrittenMatchers = Vec<(String, MatchOp, String)>;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct UsageQuestion {
     /// `None` for one row for each tenant.
-    label: Option<String>,
+    pub label: Option<String>,
     /// Matchers on the tenant, and on stored labels. A series counts if it matches any such pair.
     selections: Vec<[WrittenMatchers; 2]>,
     start_ms: i64,
@@ -91,7 +84,7 @@ impl Amount {
 }
 
 impl Sums {
-    fn add_row(
+    pub(crate) fn add_row(
         &mut self,
         tenant: &str,
         value: &str,
@@ -121,6 +114,24 @@ impl Sums {
 }
 
 impl UsageQuestion {
+    pub(crate) fn new(
+        label: Option<String>,
+        selections: &[Selection],
+        times: TimeRange,
+        bytes_max: u64,
+    ) -> UsageQuestion {
+        let pairs = selections.iter().map(|it| [written(&it.tenants), written(&it.matchers)]);
+        let TimeRange { start_ms, end_ms } = times;
+        UsageQuestion {
+            label,
+            selections: pairs.collect(),
+            start_ms,
+            end_ms,
+            bytes_max,
+            change: None,
+        }
+    }
+
     fn compile(&self) -> Result<Vec<Selection>, ReadError> {
         let all = self.selections.iter().map(|[tenants, matchers]| {
             Ok(Selection {
@@ -134,7 +145,7 @@ impl UsageQuestion {
         all.collect()
     }
 
-    fn grouping(&self, selections: &[Selection], tenant: &str) -> Grouping {
+    pub(crate) fn grouping(&self, selections: &[Selection], tenant: &str) -> Grouping {
         let own = selections.iter().filter(|it| it.tenants.iter().all(|it| it.matches(tenant)));
         let mut grouping = Grouping::default();
         // Reports by tenant and by metric share what is cached.
@@ -151,89 +162,4 @@ fn written(matchers: &[Matcher]) -> WrittenMatchers {
 fn compiled(matchers: &WrittenMatchers) -> Result<Vec<Matcher>, ReadError> {
     let all = matchers.iter().map(|(name, op, value)| Matcher::new(name, *op, value));
     all.collect::<Result<_, _>>().map_err(|error| ReadError::Limit(error.to_string()))
-}
-
-/// Counts the series in the heads of all nodes, each once.
-struct ActiveSeries {
-    question: UsageQuestion,
-    selections: Vec<Selection>,
-    ids: KeyedMap<[u64; 2], ()>,
-    /// The ids are freed before the blocks are read.
-    ids_budget: Budget,
-    sums: Sums,
-}
-
-impl PageSink for ActiveSeries {
-    fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
-        let pairs = page.pairs.iter().map(|pair| Some(split_label(pair)?.0));
-        let pairs: Vec<_> = pairs.collect::<Option<_>>().ok_or_else(invalid_page)?;
-        let one = Amount { active_series: 1, ..Amount::default() };
-        let mut labels = Vec::new();
-        for group in &page.groups {
-            let grouping = self.question.grouping(&self.selections, &group.tenant);
-            let mut rest = group.pairs.as_slice();
-            for (id, length) in group.ids.as_chunks::<2>().0.iter().zip(&group.lengths) {
-                labels.clear();
-                for number in rest.split_off(..*length as usize).ok_or_else(invalid_page)? {
-                    labels.push(*pairs.get(*number as usize).ok_or_else(invalid_page)?);
-                }
-                if !self.ids.contains_key(id)
-                    && let Some(value) = grouping.value_of(&labels)
-                {
-                    let value = if self.question.label.is_some() { value } else { &[] };
-                    let value = String::from_utf8_lossy(value);
-                    self.ids_budget.take(ID_BYTES as u64)?;
-                    self.sums.add_row(&group.tenant, &value, one, budget)?;
-                    self.ids.insert(*id, ());
-                }
-            }
-        }
-        Ok(())
-    }
-}
-
-impl RunningQuery<'_> {
-    /// The sums of the series that match and that the reader may see, with their warnings.
-    /// `stored` measures the blocks.
-    pub(crate) async fn usage(
-        &self,
-        matchers: &[Matcher],
-        label: Option<String>,
-        times: TimeRange,
-        stored: impl AsyncFnOnce(UsageQuestion) -> Result<Sums, ReadError>,
-    ) -> Result<(Sums, BTreeSet<String>), QuerierError> {
-        let fanout = &self.fanout;
-        let budget = fanout.slot.budget.clone();
-        let shown = fanout.selection(matchers, times);
-        let tenants = shown.tenants.clone();
-        let selections = self.read(fanout.stored_selections(shown)).await?;
-        let pairs = selections.iter().map(|it| [written(&it.tenants), written(&it.matchers)]);
-        let question = UsageQuestion {
-            label,
-            selections: pairs.collect(),
-            start_ms: times.start_ms,
-            end_ms: times.end_ms,
-            bytes_max: budget.limit(),
-            change: None,
-        };
-        let sink = Arc::new(Mutex::new(ActiveSeries {
-            question: question.clone(),
-            selections,
-            ids: KeyedMap::default(),
-            ids_budget: budget.part(),
-            sums: Sums::default(),
-        }));
-        // First, because it fails on a node that may not know what is deleted.
-        let warnings = self.read(fanout.read_heads(&tenants, sink.clone())).await?;
-        let active = std::mem::take(&mut sink.lock().sums);
-        drop(sink);
-        let mut sums = self.read(stored(question)).await?;
-        let sums = self.compute(move || sums.add(active, &budget).map(|()| sums));
-        Ok((sums.await??, warnings))
-    }
-
-    /// The warnings for the gaps of a report, or an error with `partial_response=false`.
-    pub(crate) fn accept_gaps(&self, gaps: BTreeSet<String>) -> Result<Vec<String>, ReadError> {
-        self.fanout.accept_missing(gaps.into_iter().map(Notice::Incomplete), false)
-    }
 }

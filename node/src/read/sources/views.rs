@@ -9,9 +9,9 @@ use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState, WallClock};
 use proto::{Matcher, NodeId, TenantName};
 use storage::erase::TenantTombstones;
 
-use super::sources::{ReadView, RingReplicas, TenantView, TimeRange, Views};
 use super::switches;
 use crate::config::millis;
+use crate::read::context::{ReadView, RingReplicas, TenantView, TimeRange, Views};
 
 /// How long after its loss a node may have acknowledged writes, with a margin; milliseconds.
 const LAST_ACK_MS: i64 = 60_000;
@@ -249,7 +249,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::read::completeness::{ReplicaRead, bucket_needed_until_ms};
+    use crate::read::fetch::replicas::completeness::{ReplicaRead, bucket_needed_until_ms};
 
     /// Tenant `a` has moved from nodes 4 and 5 to younger ones, `b` lives on those two, and `c` is
     /// not placed.

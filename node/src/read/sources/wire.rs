@@ -10,10 +10,10 @@ use storage::chunk::CHUNK_BYTES_MAX;
 use storage::packed::{PackedGroup, PackedPairs, SeriesPacker};
 use storage::series::ChunkView;
 
-use super::ReadError;
+use crate::read::context::ReadError;
 
 /// Appends the fields of a series but its chunks.
-pub(super) fn put_series(out: &mut Vec<u8>, pairs: &PackedPairs, group: &PackedGroup, at: usize) {
+pub(crate) fn put_series(out: &mut Vec<u8>, pairs: &PackedPairs, group: &PackedGroup, at: usize) {
     put_bytes_field(out, 1, group.tenant().as_str().as_bytes());
     put_bytes_field(out, 2, &group.id(at).to_bytes());
     let labels = group.numbers(at).iter().map(|number| pairs.bytes_of(*number));
@@ -23,7 +23,7 @@ pub(super) fn put_series(out: &mut Vec<u8>, pairs: &PackedPairs, group: &PackedG
 }
 
 /// Appends a chunk of the last series.
-pub(super) fn put_chunk(out: &mut Vec<u8>, chunk: ChunkView<'_>) {
+pub(crate) fn put_chunk(out: &mut Vec<u8>, chunk: ChunkView<'_>) {
     let ChunkView { min_ms, max_ms, encoding, data } = chunk;
     let [min, max] = [min_ms, max_ms].map(|ms| (ms << 1 ^ ms >> 63) as u64);
     let numbers = [min, max, encoding.into(), data.len() as u64];
@@ -36,7 +36,7 @@ pub(super) fn put_chunk(out: &mut Vec<u8>, chunk: ChunkView<'_>) {
 }
 
 /// Checks and packs the series of a peer.
-pub(super) fn pack(encoded: &[Bytes]) -> Result<PackedSeries, ReadError> {
+pub(crate) fn pack(encoded: &[Bytes]) -> Result<PackedSeries, ReadError> {
     let mut packer = SeriesPacker::default();
     let mut tenant: Option<TenantName> = None;
     let mut chunks = Vec::new();

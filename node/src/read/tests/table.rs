@@ -22,7 +22,8 @@ mod routes;
 use conditions::Condition;
 use routes::{Received, Route};
 
-use crate::read::notices::{Notice, Reader};
+use crate::read::context::Notice;
+use crate::read::context::notices::Reader;
 
 /// What a condition does to the response of a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -103,6 +104,7 @@ fn condition_of(notice: &Notice) -> Condition {
     match notice {
         // Both take effect through `accept_missing`.
         Notice::Incomplete(_) | Notice::AlternatingEndpoint { .. } => Condition::NodeDown,
+        Notice::EndpointLeftOut { .. } => Condition::Healthy,
         Notice::Downsampled => Condition::Downsampled,
         Notice::Coarser { .. } => Condition::Coarser,
         Notice::CoarserForCluster => Condition::CoarserForCluster,

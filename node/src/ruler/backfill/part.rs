@@ -15,7 +15,7 @@ use super::{OTHERS_MAX, Reader, Refusal, SETTLE_MS, records, version_of};
 use crate::backfill::date;
 use crate::backfill::wire::{Outcome, Part, STEPS_MAX};
 use crate::config::millis;
-use crate::read::endpoints::Reach;
+use crate::read::Reach;
 use crate::read::notices;
 use crate::read::past::StoredSeries;
 use crate::read::sources::TimeRange;

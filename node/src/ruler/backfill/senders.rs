@@ -8,7 +8,7 @@ use query::Columns;
 use super::{Reader, Refusal};
 use crate::backfill::wire::Plan;
 use crate::backfill::{HOUR_MS, date};
-use crate::read::endpoints::Reach;
+use crate::read::Reach;
 use crate::read::sources::TimeRange;
 use crate::read::{QueryOptions, late};
 use crate::ruler::Ruler;

@@ -8,7 +8,7 @@ use query::{Engine, Plan, QueryTimes};
 use tokio::time::timeout;
 
 use super::TenantSource;
-use crate::read::endpoints::Reach;
+use crate::read::Reach;
 use crate::read::late::{AROUND_MS, DueTimes};
 use crate::read::sources::TimeRange;
 use crate::read::{QuerierError, QueryOptions};

@@ -188,7 +188,7 @@ fn no_command_looks_healthy_while_a_hashring_takes_no_writes() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/completeness.rs and cluster/src/steps/tests/moves.rs"]
+#[ignore = "covered by node/src/read/fetch/replicas/completeness.rs and cluster/src/steps/tests/moves.rs"]
 fn the_trouble_of_one_hashring_flags_only_its_tenants() {
     let mut cluster =
         ClusterPlan::of(3).ring("hard", 1).flag("--receive.replication-factor=1").start();

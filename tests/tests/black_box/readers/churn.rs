@@ -74,7 +74,7 @@ fn assert_one_version(node: &Node, start_ms: i64, end_ms: i64) {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/ha_pairs/ends/tests.rs"]
+#[ignore = "covered by node/src/read/decode/ha_pairs/ends/tests.rs"]
 fn a_pair_shows_one_version_of_each_target_at_all_times() {
     let mut cluster = ClusterPlan::of(2).make();
     cluster.nodes[1].flags.push("--debug.split-queries".to_owned());

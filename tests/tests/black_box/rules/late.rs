@@ -263,7 +263,7 @@ groups:
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/missed.rs and node/src/read/late/tests.rs"]
+#[ignore = "covered by node/src/ruler/missed.rs and node/src/read/evaluation/late/tests.rs"]
 fn a_target_whose_stale_marker_comes_late_is_no_late_sender() {
     let mut sites =
         Sites::start(2, "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: requests}]}]");

@@ -15,7 +15,7 @@ use crate::backfill::HOUR_MS;
 use crate::http::guard::caller_of;
 use crate::http::query_api::params::{invalid, parse_filters};
 use crate::http::query_api::reply::{ApiError, found};
-use crate::read::endpoints::Reach;
+use crate::read::Reach;
 use crate::read::names::Selectors;
 use crate::read::sources::TimeRange;
 use crate::read::{RunningQuery, Staged, TenantScope};

@@ -11,7 +11,7 @@ use super::readers::Readers;
 use crate::http::query_api::params::{Params, invalid};
 use crate::http::query_api::reply::ApiError;
 use crate::read::TenantScope;
-use crate::read::usage::BlockRange;
+use crate::read::sources::usage::BlockRange;
 use crate::tenants::retention::{Insertion, RetentionRules};
 
 const DAY_MS: i64 = 86_400_000;

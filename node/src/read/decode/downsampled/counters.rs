@@ -13,8 +13,8 @@ use self::histograms::HistogramTotal;
 use super::rates::Runs;
 use super::windows::{Extent, Share};
 use super::{Notice, Reading, Source};
-use crate::read::shortcuts::run_length_max;
-use crate::read::sources::TimeRange;
+use crate::read::context::TimeRange;
+use crate::read::decode::shortcuts::run_length_max;
 
 mod histograms;
 

@@ -10,7 +10,7 @@ use query::Columns;
 
 use super::Source;
 use super::windows::{Extent, Share};
-use crate::read::sources::TimeRange;
+use crate::read::context::TimeRange;
 
 /// Prometheus' default lookback: a series without a sample for longer has a gap in any graph.
 const LOOKBACK_MS: i64 = 300_000;

@@ -11,13 +11,13 @@ use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 
 use super::counters::{GAP_MS_MIN, end_of_window};
 use super::{Reading, read_downsampled, read_with_runs, whole};
-use crate::read::ha_pairs::follow_one;
-use crate::read::ha_pairs::windows::SOUGHT_MAX;
-use crate::read::samples::{Replica, Wanted, forget_hints};
-use crate::read::{QuerySlot, ReadError};
+use crate::read::context::{QuerySlot, ReadError};
+use crate::read::decode::ha_pairs::follow_one;
+use crate::read::decode::ha_pairs::windows::SOUGHT_MAX;
+use crate::read::decode::samples::{Replica, Wanted, forget_hints};
 
 /// Appends the wanted values and their neighbours.
-pub(in crate::read) fn read_for_rate(
+pub(crate) fn read_for_rate(
     replicas: &[Replica<'_>],
     wanted: &Wanted,
     slot: &QuerySlot,

@@ -338,7 +338,7 @@ proptest::proptest! {
         let wanted = Wanted { times, aggregate, resolution_max_ms: resolution_ms };
         let mut found = Columns::default();
         let slot = QuerySlot::default();
-        crate::read::samples::read_replicas(&replicas, &wanted, Reading::Instant, &slot, &mut found)
+        crate::read::decode::samples::read_replicas(&replicas, &wanted, Reading::Instant, &slot, &mut found)
             .unwrap();
         let mut windows = Vec::from_iter(found.timestamps.iter().map(|ms| ms / resolution_ms));
         windows.dedup();

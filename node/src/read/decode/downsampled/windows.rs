@@ -13,9 +13,9 @@ use storage::resolution_rank;
 
 use super::positions::Position;
 use super::{Reading, Source};
-use crate::read::samples::Wanted;
-use crate::read::shortcuts::run_length_max;
-use crate::read::sources::TimeRange;
+use crate::read::context::TimeRange;
+use crate::read::decode::samples::Wanted;
+use crate::read::decode::shortcuts::run_length_max;
 
 /// In a window that the query clips, a copy is full with this share of the samples that are due.
 const FULL_SHARE_MIN: f64 = 0.9;

@@ -11,7 +11,7 @@ use proto::is_stale;
 use query::Columns;
 
 use super::{Cursor, DEFAULT_INTERVAL_MS, LOOKBACK_MS};
-use crate::read::shortcuts::regular_length;
+use crate::read::decode::shortcuts::regular_length;
 
 /// Most servers that are compared at once. The work grows with the square of their number.
 pub const SERVERS_MAX: usize = 8;

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use proto::is_stale;
 use query::Columns;
 
-use crate::read::shortcuts::regular_length;
+use crate::read::decode::shortcuts::regular_length;
 
 /// The scrape interval is judged by so many distances between samples.
 const DISTANCES_MAX: usize = 15;

@@ -14,8 +14,8 @@ use query::{Aggregate, Columns};
 
 use super::gaps::{Gaps, nearest_server_for, server_for, usual_interval_ms};
 use super::{Cursor, DEFAULT_INTERVAL_MS, LOOKBACK_MS};
-use crate::read::samples::{Replica, Wanted, follow_replicas, read_each, read_wanted};
-use crate::read::{QuerySlot, ReadError};
+use crate::read::context::{QuerySlot, ReadError};
+use crate::read::decode::samples::{Replica, Wanted, follow_replicas, read_each, read_wanted};
 
 /// With fewer samples, the usual distance may be a gap.
 const SAMPLES_MIN: usize = 4;
@@ -24,7 +24,7 @@ const SAMPLES_MIN: usize = 4;
 type Steps = Vec<Range<usize>>;
 
 /// Fills `columns` with the first server's raw samples, and returns the steps that need others.
-pub(in crate::read) fn read_by_range(
+pub(crate) fn read_by_range(
     mut servers: Vec<Replica<'_>>,
     wanted: &Wanted,
     ranges: &Ranges,

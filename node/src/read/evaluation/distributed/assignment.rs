@@ -11,17 +11,12 @@ use journal::planted;
 use proto::{NodeId, TenantName};
 use storage::shards::{Found, ShardSet};
 
-use super::sharded::{Empty, Share};
+use crate::read::context::shards::Share;
+use crate::read::select::Located;
 
 /// A node with this much more than an even part passes shards on to their other replicas.
 const LOAD_MAX: f64 = 1.1;
 const BALANCING_PASSES: usize = 6;
-
-/// What a node has of a leg's series.
-pub(super) struct Located {
-    pub tenants: BTreeMap<TenantName, Found>,
-    pub response: Empty,
-}
 
 /// Shards of one tenant whose samples are mostly on the same nodes.
 struct Class<'l> {
@@ -191,7 +186,8 @@ mod tests {
     use storage::shards::SHARDS;
 
     use super::*;
-    use crate::read::sources::Completeness;
+    use crate::read::context::Completeness;
+    use crate::read::context::shards::Empty;
 
     fn tenant(number: u8) -> TenantName {
         TenantName::new(&format!("t{number}")).unwrap()

@@ -10,6 +10,7 @@ use futures::{FutureExt, TryStreamExt};
 use proto::NodeId;
 use proto::labels::METRIC_NAME;
 use proto::maps::FixedHasher;
+use proto::rpc::LocateRequest;
 use proto::rpc::peer_reads_client::PeerReadsClient;
 use query::pieces::{self, Partial, Stitch, Workspace};
 use query::{Plan, QueryError, Queryable, SourceError};
@@ -18,14 +19,19 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::Distributor;
 use super::assignment::assign;
-use super::history::{self, Piece, is_forced};
-use super::sharded::{SERIES_MAY_MERGE, Share};
+use super::history::{Piece, is_forced};
 use super::task::take;
+use super::{Distributor, history};
 use crate::codes::Code;
-use crate::read::sources::{BucketShare, TimeRange};
-use crate::read::workspace::QuerySpace;
+use crate::read::context::shards::{SERIES_MAY_MERGE, Share};
+use crate::read::context::{BucketShare, TimeRange};
+use crate::read::evaluation::workspace::QuerySpace;
+use crate::read::select::{Locations, locate};
+use crate::read::sources::convert::completeness_in;
+use crate::read::sources::peers::request_of;
+use crate::read::sources::search::{Search, SearchResult};
+use crate::read::sources::versioned::{unversioned, versioned};
 
 pub(super) const NO_AGGREGATION: &str =
     "the query has no aggregation that can be computed in parts";
@@ -81,7 +87,7 @@ impl Coordinator<'_> {
         let coordinator = Coordinator {
             distributor,
             space: whole.strict(None),
-            deadline: whole.fanout.deadline,
+            deadline: whole.context().deadline,
             turns: nodes.map(|node| (node, Mutex::new(()))).collect(),
         };
         let result = coordinator.by_time(plan).await;
@@ -107,6 +113,42 @@ impl Coordinator<'_> {
     pub(super) fn client(&self, node: NodeId) -> Result<PeerReadsClient<Channel>, Status> {
         let client = (self.distributor.client)(&self.distributor.cluster, node);
         client.ok_or_else(|| Status::unavailable("it has no address"))
+    }
+
+    /// Finds the nodes that have series of a selection. Those that have deleted samples since
+    /// `kept_since_ms` do not search, and without that time none does.
+    async fn locate(
+        &self,
+        selection: &Selection,
+        kept_since_ms: Option<i64>,
+    ) -> Result<Locations, Stopped> {
+        let space = self.space.part();
+        let of = Selection { budget: Some(space.slot().budget.clone()), ..selection.clone() };
+        let search = Search { cluster_seed: self.cluster_seed(), kept_since_ms };
+        let found =
+            locate(space.context(), &of, search, |it| self.search_on(it, search, &of).boxed());
+        found.await.map_err(Stopped::Declined)
+    }
+
+    async fn search_on(
+        &self,
+        node: NodeId,
+        search: Search,
+        selection: &Selection,
+    ) -> Result<SearchResult, Status> {
+        let client = self.client(node)?;
+        let response = self.distributor.cluster.call(node, |header| {
+            let mut client = client.clone();
+            let request = LocateRequest {
+                header: Some(header),
+                select: Some(request_of(selection, self.space.slot())),
+                search: Some(versioned(&search)),
+            };
+            async move { client.locate(request).await }
+        });
+        let response = self.distributor.restarts.learn(node, response.await?);
+        let found = response.found.map(|found| unversioned(Some(&found))).transpose()?;
+        Ok((found, completeness_in(response.completeness)))
     }
 
     /// Evaluates the steps that need the bucket in pieces, and the others by their legs.
@@ -167,7 +209,7 @@ impl Coordinator<'_> {
     fn stored(&self, selection: &Selection, until_ms: i64) -> Option<TimeRange> {
         let until_ms = if selection.start_ms < until_ms { until_ms } else { i64::MIN };
         let share = BucketShare { from_ms: i64::MIN, until_ms };
-        self.space.fanout.sources.bucket.as_ref()?.times_of(selection, share)
+        self.space.context().sources.bucket_times(selection, share)
     }
 
     fn query_nodes(&self) -> Vec<NodeId> {
@@ -180,13 +222,12 @@ impl Coordinator<'_> {
     /// pieces stay where they are cached.
     fn node_for(&self, number: i64) -> NodeId {
         let nodes = self.query_nodes();
-        let tenants = Vec::from_iter(self.space.fanout.scope.named());
+        let tenants = Vec::from_iter(self.space.request().scope.named());
         let turn = FixedHasher::default().hash_one(tenants).wrapping_add_signed(number);
         let first = turn.checked_rem(nodes.len() as u64).unwrap_or(0) as usize;
         let live = self.distributor.cluster.lease().live();
         let mut order = nodes.iter().cycle().skip(first).take(nodes.len()).copied();
-        let up =
-            order.find(|node| live.contains(node) && !self.space.fanout.slot.has_missed(*node));
+        let up = order.find(|node| live.contains(node) && !self.space.slot().has_missed(*node));
         up.unwrap_or_else(|| self.own())
     }
 
@@ -236,7 +277,7 @@ impl Coordinator<'_> {
             return Err(Stopped::Small);
         }
         let distributor = self.distributor.clone();
-        let assigned = self.space.fanout.compute(move || {
+        let assigned = self.space.context().compute(move || {
             let state = distributor.cluster.state();
             assign(&located.nodes, &located.domains, |tenant| (distributor.owners)(&state, tenant))
         });

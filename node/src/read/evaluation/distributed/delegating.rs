@@ -12,11 +12,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::coordinator::{Coordinator, Stopped};
-use super::sharded::Share;
-use super::task::{Report, Task, evaluate_here, take, unversioned, versioned};
+use super::task::{Report, Task, evaluate_here, take};
 use crate::metrics::ResultLabels;
-use crate::read::TenantScope;
-use crate::read::workspace::QuerySpace;
+use crate::read::context::shards::Share;
+use crate::read::context::{ReadContext, TenantScope};
+use crate::read::evaluation::workspace::QuerySpace;
+use crate::read::sources::versioned::{unversioned, versioned};
 
 /// A node that sends no heartbeat for so long is taken to be frozen.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -39,7 +40,7 @@ impl Coordinator<'_> {
             return here.await;
         };
         let turn = turn.lock().await;
-        if self.space.fanout.slot.has_missed(node) {
+        if self.space.slot().has_missed(node) {
             drop(turn);
             return here.await;
         }
@@ -69,7 +70,7 @@ impl Coordinator<'_> {
                 }
                 // With these codes the node still serves reads.
                 if !matches!(status.code(), Code::Aborted | Code::ResourceExhausted) {
-                    self.space.fanout.slot.note_missed([node]);
+                    self.space.slot().note_missed([node]);
                 }
                 here.await
             }
@@ -99,7 +100,7 @@ impl Coordinator<'_> {
             let message = timeout(SILENCE_MAX, messages.message()).await.map_err(silent)??;
             let message = message.ok_or_else(|| Status::unavailable("its response ended early"))?;
             let cpu = message.cpu_nanoseconds.saturating_sub(counted);
-            self.space.fanout.slot.add_cpu_time_elsewhere(cpu);
+            self.space.slot().add_cpu_time_elsewhere(cpu);
             counted += cpu;
             // Once for the bytes, and once for what they decode to.
             take(&received, 2 * message.result.len()).map_err(aborted)?;
@@ -111,7 +112,7 @@ impl Coordinator<'_> {
         // Dropping the stream before its end would reset it.
         let _ = timeout(SILENCE_MAX, messages.message()).await;
         let plan = plan.clone();
-        let decoded = self.space.fanout.compute(move || {
+        let decoded = self.space.context().compute(move || {
             Ok::<_, Status>((
                 Partial::decode(&bytes, &plan).map_err(aborted)?,
                 unversioned(Some(&report))?,
@@ -124,35 +125,33 @@ impl Coordinator<'_> {
     }
 
     fn task(&self, plan: &Plan, shares: &[Share]) -> Task {
-        let QuerySpace { fanout, settings, .. } = &self.space;
+        let settings = &self.space.settings;
+        let ReadContext { request, sources, slot, .. } = self.space.context();
         Task {
             recipe: Recipe::of(plan),
             shares: shares.to_vec(),
             cluster_seed: self.cluster_seed(),
-            tenants: match &fanout.scope {
+            tenants: match &request.scope {
                 TenantScope::All => None,
                 TenantScope::Only(tenants) => Some(tenants.clone()),
             },
-            tenant_label: fanout.tenant_label.clone(),
-            omits_tenant_label: fanout.slot.implied_tenant().is_some(),
-            replica_labels: fanout.replica_labels.clone(),
-            external_labels: fanout.sources.local.external_labels(),
-            resolution_max_ms: fanout.resolution_max_ms,
-            list: fanout.sources.bucket.as_ref().map(|bucket| bucket.list_version()),
-            cutoffs: fanout.cutoffs_hash(),
+            labels: request.labels.clone(),
+            resolution_max_ms: request.resolution_max_ms,
+            list: sources.list_version(),
+            cutoffs: request.cutoffs_hash(),
             timeout: self.deadline.saturating_duration_since(Instant::now()),
-            bytes_max: fanout.slot.budget.limit(),
+            bytes_max: slot.budget.limit(),
             fetched_bytes_max: settings.fetched_bytes_max,
             splitting: settings.splitting,
-            has_stats: fanout.slot.costs().is_some(),
+            has_stats: slot.costs().is_some(),
             rule: settings.rule.clone(),
-            missed: fanout.slot.missed(),
+            missed: slot.missed(),
         }
     }
 
     async fn accept(&self, report: Report) -> Result<(), Stopped> {
         let Report { fetched_bytes, evidence, notices, costs } = report;
-        let slot = &self.space.fanout.slot;
+        let slot = self.space.slot();
         slot.note(notices.iter().cloned());
         if let Some(all) = slot.costs() {
             all.lock().add(costs);
@@ -160,7 +159,7 @@ impl Coordinator<'_> {
         let space = self.space.clone();
         let add = move || space.add_totals(fetched_bytes, evidence);
         match self.space.settings.rule {
-            Some(_) => Ok(self.space.fanout.compute(add).await.map_err(SourceError::from)??),
+            Some(_) => Ok(self.space.context().compute(add).await.map_err(SourceError::from)??),
             None => Ok(add()?),
         }
     }

@@ -14,10 +14,12 @@ use query::{QueryError, Workers};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::task::{Report, Task, evaluate_here, take, unversioned, versioned};
-use crate::read::labeled::LabeledReplica;
-use crate::read::workspace::{QuerySpace, Settings};
-use crate::read::{Admission, Fanout, QueryParts, QuerySlot, Sources, TenantScope};
+use super::task::{Report, Task, evaluate_here, take};
+use crate::read::context::{Admission, QuerySlot, ReadContext, ReaderRequest, TenantScope};
+use crate::read::evaluation::QueryParts;
+use crate::read::evaluation::workspace::{QuerySpace, Settings};
+use crate::read::select::Pipeline;
+use crate::read::sources::versioned::{unversioned, versioned};
 use crate::tenants::query_limits::TenantSlots;
 use crate::tracking::Metered;
 
@@ -69,7 +71,7 @@ pub(crate) fn evaluate(
         let time_left = task.timeout;
         let done = timeout(time_left, async {
             let space = admit(&evaluator, &mut task).await?;
-            admitted.get_or_init(|| Arc::downgrade(&space.fanout.slot));
+            admitted.get_or_init(|| Arc::downgrade(space.slot()));
             let messages = result_of(task, space, evaluator.parts.workers).await;
             messages.map_err(|error| Status::aborted(error.to_string()))
         });
@@ -122,7 +124,7 @@ async fn result_of(
     space: QuerySpace,
     workers: Workers,
 ) -> Result<EvaluateStream, QueryError> {
-    let running = Running(space.fanout.slot.clone());
+    let running = Running(space.slot().clone());
     let Task { recipe, shares, cluster_seed, .. } = task;
     let plan = space.compute(move |_| recipe.plan(workers)).await??;
     let result = evaluate_here(&plan, &shares, cluster_seed, &space).await?;
@@ -148,11 +150,11 @@ async fn result_of(
 async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Status> {
     let parts = &evaluator.parts;
     let deadline = Instant::now() + task.timeout;
-    let Sources { local, bucket, .. } = parts.sources.clone();
+    let sources = parts.sources.with_bucket_if(task.list.is_some());
     if let Some((listed_ms, digest)) = task.list {
-        let bucket = bucket.as_ref().ok_or_else(|| Status::aborted("it has no bucket"))?;
-        let (own_ms, own_digest) = bucket.list_version();
-        let mut is_older = own_digest != digest && (own_ms <= listed_ms || bucket.has_lost_list());
+        let (own_ms, own_digest) =
+            sources.list_version().ok_or_else(|| Status::aborted("it has no bucket"))?;
+        let mut is_older = own_digest != digest && (own_ms <= listed_ms || sources.has_lost_list());
         if journal::planted!("imports-need-no-list") {
             is_older = false;
         }
@@ -164,27 +166,12 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
     let slot = timeout(SLOT_WAIT_MAX, evaluator.slot(task, &scope)).await;
     let slot = slot.map_err(|_| Status::resource_exhausted("it has no free slot"))?;
     slot.note_missed(task.missed.iter().copied());
-    if let Some(tenant) = scope.payer().filter(|_| task.omits_tenant_label) {
-        slot.imply(tenant);
-    }
     if task.has_stats {
         slot.count_costs();
     }
-    let fanout = Fanout {
-        sources: Sources {
-            local: Arc::new(LabeledReplica::showing(local, task.external_labels.clone())),
-            bucket: bucket.filter(|_| task.list.is_some()),
-            ..parts.sources.clone()
-        },
-        scope,
-        tenant_label: task.tenant_label.clone(),
-        replica_labels: task.replica_labels.clone(),
-        resolution_max_ms: task.resolution_max_ms,
-        partial_response: false,
-        deadline,
-        slot: Arc::new(slot),
-    };
-    if fanout.cutoffs_hash() != task.cutoffs {
+    let mut request = ReaderRequest::new(scope, std::mem::take(&mut task.labels), &sources);
+    request.resolution_max_ms = task.resolution_max_ms;
+    if request.cutoffs_hash() != task.cutoffs {
         return Err(Status::aborted("its retention rules have other cutoffs"));
     }
     let settings = Settings {
@@ -194,11 +181,12 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
         rule: task.rule.take(),
         distributor: None,
     };
-    Ok(QuerySpace::new(fanout, settings))
+    let context = ReadContext { request: request.into(), sources, slot: slot.into(), deadline };
+    Ok(QuerySpace::new(Pipeline { context, endpoints: None }, settings))
 }
 
 fn report_of(space: &QuerySpace) -> Report {
-    let Fanout { slot, sources, .. } = &*space.fanout;
+    let ReadContext { slot, sources, .. } = space.context();
     let mut totals = space.totals.lock();
     let costs = slot.costs().map(|costs| {
         let mut costs = std::mem::take(&mut *costs.lock());

@@ -8,8 +8,8 @@ use std::ops::Range;
 use query::pieces::Splitting;
 use query::{Grid, Plan, SelectRequest};
 
-use crate::read::sources::TimeRange;
-use crate::read::workspace::QuerySpace;
+use crate::read::context::TimeRange;
+use crate::read::evaluation::workspace::QuerySpace;
 
 const DAY_MS: i64 = 24 * 3_600_000;
 /// More pieces would even out the load, but each reads the index of its blocks again.
@@ -27,7 +27,8 @@ pub(super) struct Piece {
 pub(super) fn may_be_divided(plan: &Plan, space: &QuerySpace) -> bool {
     let grid = plan.grid();
     let is_long = grid.end_ms().saturating_sub(grid.start_ms) > DAY_MS;
-    grid.count > 1 && (is_long && space.fanout.sources.bucket.is_some() || is_forced(space))
+    grid.count > 1
+        && (is_long && space.context().sources.list_version().is_some() || is_forced(space))
 }
 
 /// Whether a request reads enough history to be worth several nodes.

@@ -1,27 +1,20 @@
 //! What a node is told about its part of a query, and what it reports beside the result.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use proto::rpc::Versioned;
 use proto::{NodeId, TenantName};
 use query::pieces::{self, Partial, Recipe, Splitting, Workspace};
 use query::{Plan, QueryError};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use tonic::Status;
 
-use super::sharded::{Sharded, Share};
-use crate::read::ReadError;
-use crate::read::costs::Costs;
-use crate::read::late::{Evidence, RuleRead};
-use crate::read::notices::Notices;
-use crate::read::workspace::QuerySpace;
-
-/// Plans and partial results are internal types of the engine, which any release may change. Raise
-/// the last number when they change between releases.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/6");
+use crate::read::context::costs::Costs;
+use crate::read::context::notices::Notices;
+use crate::read::context::shards::{Sharded, Share};
+use crate::read::context::{LabelRules, ReadError};
+use crate::read::evaluation::late::{Evidence, RuleRead};
+use crate::read::evaluation::workspace::QuerySpace;
 
 /// The coordinator's settings apply, so the result does not depend on who evaluates a part.
 #[derive(Serialize, Deserialize)]
@@ -32,10 +25,7 @@ pub(super) struct Task {
     pub cluster_seed: u64,
     /// `None` for all tenants.
     pub tenants: Option<BTreeSet<TenantName>>,
-    pub tenant_label: String,
-    pub omits_tenant_label: bool,
-    pub replica_labels: Vec<String>,
-    pub external_labels: BTreeMap<String, String>,
+    pub labels: LabelRules,
     pub resolution_max_ms: i64,
     /// The version of the coordinator's list of the bucket; `None` if it reads no bucket.
     pub list: Option<(i64, u64)>,
@@ -57,18 +47,6 @@ pub(super) struct Report {
     pub evidence: Evidence,
     pub notices: Notices,
     pub costs: Costs,
-}
-
-pub(crate) fn versioned<T: Serialize>(value: &T) -> Versioned {
-    let value = postcard::to_allocvec(value).expect("a vector has room");
-    Versioned { version: VERSION.to_owned(), value: value.into() }
-}
-
-pub(crate) fn unversioned<T: DeserializeOwned>(message: Option<&Versioned>) -> Result<T, Status> {
-    let message = message.filter(|message| message.version == VERSION);
-    let message = message.ok_or_else(|| Status::unimplemented(format!("this is {VERSION}")))?;
-    postcard::from_bytes(&message.value)
-        .map_err(|error| Status::invalid_argument(error.to_string()))
 }
 
 /// Evaluates a part on this node, one share after the other. `held` pays for the result.
@@ -98,6 +76,6 @@ async fn evaluate_share(
 }
 
 pub(super) fn take(space: &QuerySpace, bytes: usize) -> Result<(), QueryError> {
-    let taken = space.fanout.slot.budget.take(bytes as u64);
+    let taken = space.slot().budget.take(bytes as u64);
     taken.map_err(|error| QueryError::Source(ReadError::from(error).into()))
 }

@@ -7,8 +7,9 @@ use journal::Blocking;
 use super::*;
 use crate::config::QueryConfig;
 use crate::env::SystemClock;
+use crate::read::context::{Admission, TenantScope};
+use crate::read::evaluation::{Querier, QueryParts};
 use crate::read::fakes::{FakeReplica, sources};
-use crate::read::{Admission, Querier, QueryParts, TenantScope};
 
 const BYTES_MAX: u64 = 8 << 20;
 const TIME_MS: i64 = 100_000;

@@ -16,15 +16,15 @@ use query::{
     SeriesSet, SourceError,
 };
 
-use crate::read::Fanout;
-use crate::read::late::AROUND_MS;
-use crate::read::merge::LabelRules;
-use crate::read::sources::TimeRange;
+use crate::read::context::{LabelRules, TimeRange};
+use crate::read::evaluation::late::AROUND_MS;
+use crate::read::evaluation::queryable::select_noting;
+use crate::read::select::Pipeline;
 
 /// Selects more samples than a query needs, which tell whether a series is late.
-pub(in crate::read) struct RuleView<'a>(pub &'a Fanout);
+pub(crate) struct RuleView<'a>(pub &'a Pipeline);
 
-pub(in crate::read) fn times_read_for(request: &SelectRequest) -> TimeRange {
+pub(crate) fn times_read_for(request: &SelectRequest) -> TimeRange {
     let start_ms = request.start_ms.min(request.end_ms.saturating_sub(AROUND_MS));
     TimeRange { start_ms, end_ms: request.end_ms.saturating_add(AROUND_MS) }
 }
@@ -36,26 +36,30 @@ impl Queryable for RuleView<'_> {
         request: &SelectRequest,
         dictionary: &Dictionary,
     ) -> Result<SeriesSet, SourceError> {
-        let fanout = self.0;
+        let context = &self.0.context;
         let needed_ms = request.start_ms;
         let TimeRange { start_ms, end_ms } = times_read_for(request);
         let mut request = SelectRequest { start_ms, end_ms, latest_only: false, ..request.clone() };
-        let hides_tenant = !fanout.slot.is_of_sources();
-        let payer = fanout.scope.payer().filter(|_| hides_tenant);
+        let hides_tenant = !context.request.is_of_sources();
+        let payer = context.request.scope.payer().filter(|_| hides_tenant);
         let tenant = payer.as_ref().map_or("", |tenant| tenant.as_str());
         // As in any other query, `tenant_id="own name"` selects all series of the tenant.
         let on_tenant = request.matchers.extract_if(.., |matcher| {
             payer.is_some()
-                && matcher.name() == fanout.tenant_label
+                && matcher.name() == context.request.labels.tenant_label
                 && (matcher.op() != MatchOp::Equal || matcher.value() != tenant)
         });
         let on_tenant: Vec<Matcher> = on_tenant.collect();
-        let rules = LabelRules { hides_tenant, external_labels: BTreeMap::new(), ..fanout.rules() };
-        let mut set = match fanout.select_by(rules.clone(), &request, dictionary).await {
+        let rules = LabelRules {
+            hides_tenant,
+            external_labels: BTreeMap::new(),
+            ..context.request.labels.clone()
+        };
+        let (mut set, _) = match select_noting(self.0, &rules, &request, dictionary).await {
             // The additional samples may need the bucket, which the query itself does not.
             Err(SourceError::Unavailable(_)) if start_ms < needed_ms => {
                 request.start_ms = needed_ms;
-                fanout.select_by(rules, &request, dictionary).await?
+                select_noting(self.0, &rules, &request, dictionary).await?
             }
             selected => selected?,
         };
@@ -64,14 +68,14 @@ impl Queryable for RuleView<'_> {
             let dictionary = dictionary.clone();
             let tenant = tenant.to_owned();
             let matching =
-                fanout.compute(move || matching(batches, &on_tenant, &tenant, &dictionary));
+                context.compute(move || matching(batches, &on_tenant, &tenant, &dictionary));
             set.batches = matching.await?;
         }
         Ok(set)
     }
 
     fn memory(&self) -> Option<Arc<dyn Memory>> {
-        self.0.memory()
+        Some(self.0.context.slot.clone())
     }
 }
 

@@ -1,62 +1,51 @@
-//! Gives all reads of a query the same cutoffs of retention rules. Those move every day, and a sum
-//! whose pieces had different ones would have a part of the expiring day.
+//! The cutoffs of retention rules. A cutoff is a tombstone for the samples of some series before a
+//! midnight, and it moves every day.
 
 use std::sync::Arc;
 
-use cluster::ClusterState;
 use proto::TenantName;
 use storage::Selection;
 use storage::erase::TenantTombstones;
 
-use crate::read::fanout::Fanout;
-use crate::read::{Notice, ReadError};
+use crate::read::context::{Notice, ReadContext, ReadError};
 
 /// A read of downsampled data includes neighbouring windows.
 const NEIGHBOURS_MS: i64 = 86_400_000;
 
-impl Fanout {
-    /// The cutoffs that may hide something selected, and the warning of a read that they do not
-    /// cover. Call it after the read, since a source may have erased more meanwhile.
-    pub(super) fn cutoffs(
-        &self,
-        selection: &Selection,
-    ) -> Result<(TenantTombstones, Vec<String>), ReadError> {
-        let Some(newest) = self.sources.views.state() else { return Ok(Default::default()) };
-        let first = self.slot.first_state(&newest);
-        let is_selected = |name: &str| selection.tenants.iter().all(|it| it.matches(name));
-        let start_ms = selection.start_ms.saturating_sub(NEIGHBOURS_MS);
-        let near = first.cutoffs(is_selected).filter(|(_, it)| it.overlaps(start_ms, i64::MAX));
-        let near = near.filter_map(|(name, it)| Some((TenantName::new(name).ok()?, it.clone())));
-        let is_overtaken = !Arc::ptr_eq(first, &newest)
-            && newest.cutoffs(is_selected).any(|(tenant, cutoffs)| {
-                cutoffs.overlaps(start_ms, i64::MAX) && newest.erases_more_than(first, tenant)
-            });
-        if !is_overtaken {
-            return Ok((near.collect(), Vec::new()));
-        }
-        let why = "retention rules have let samples expire during the query; try again";
-        Ok((near.collect(), self.accept_missing([Notice::Incomplete(why.to_owned())], false)?))
+/// The cutoffs that may hide something selected, and the warning of a read that they do not
+/// cover. Call it after the read, since a source may have erased more meanwhile.
+pub(super) fn of(
+    context: &ReadContext,
+    selection: &Selection,
+) -> Result<(TenantTombstones, Vec<Notice>), ReadError> {
+    let states = context.request.state.as_ref().zip(context.sources.views.state());
+    let Some((first, newest)) = states else { return Ok(Default::default()) };
+    let is_selected = |name: &str| selection.tenants.iter().all(|it| it.matches(name));
+    let start_ms = selection.start_ms.saturating_sub(NEIGHBOURS_MS);
+    let near = first.cutoffs(is_selected).filter(|(_, it)| it.overlaps(start_ms, i64::MAX));
+    let near = near.filter_map(|(name, it)| Some((TenantName::new(name).ok()?, it.clone())));
+    let is_overtaken = !Arc::ptr_eq(first, &newest)
+        && newest.cutoffs(is_selected).any(|(tenant, cutoffs)| {
+            cutoffs.overlaps(start_ms, i64::MAX) && newest.erases_more_than(first, tenant)
+        });
+    if !is_overtaken {
+        return Ok((near.collect(), Vec::new()));
     }
-
-    /// Equal on two nodes if their parts of this query would have the same cutoffs.
-    pub(in crate::read) fn cutoffs_hash(&self) -> u64 {
-        let is_read = |name: &str| TenantName::new(name).is_ok_and(|it| self.scope.has(&it));
-        let hash_of =
-            |state: Arc<ClusterState>| self.slot.first_state(&state).cutoffs_hash(is_read);
-        self.sources.views.state().map_or(0, hash_of)
-    }
+    let why = "retention rules have let samples expire during the query; try again";
+    Ok((near.collect(), context.accept_missing([Notice::Incomplete(why.to_owned())], false)?))
 }
 
 #[cfg(test)]
 mod tests {
+    use cluster::ClusterState;
     use cluster::state::{Cutoffs, RetentionRule};
     use parking_lot::Mutex;
     use proto::Matcher;
     use serde_json::json;
 
     use super::*;
+    use crate::read::context::{ReadView, Views};
     use crate::read::fakes::{fanout, sources};
-    use crate::read::sources::{ReadView, Views};
 
     const DAY_MS: i64 = 86_400_000;
 
@@ -87,16 +76,16 @@ mod tests {
         Arc::new(serde_json::from_value(state).unwrap())
     }
 
-    fn query_on(views: &Arc<Moving>) -> Fanout {
+    fn query_on(views: &Arc<Moving>) -> ReadContext {
         let mut sources = sources(1, 1, Vec::new());
         sources.views = views.clone();
-        fanout(sources, u64::MAX)
+        fanout(sources, u64::MAX).pipeline().context
     }
 
     /// The first day that is shown, and whether the read warns.
-    fn read(query: &Fanout, start_day: i64) -> (Option<i64>, bool) {
+    fn read(query: &ReadContext, start_day: i64) -> (Option<i64>, bool) {
         let selection = Selection { start_ms: start_day * DAY_MS, ..Selection::default() };
-        let (cutoffs, warnings) = query.cutoffs(&selection).unwrap();
+        let (cutoffs, warnings) = of(query, &selection).unwrap();
         let last_ms = cutoffs.values().find_map(|it| it.last_ms());
         (last_ms.map(|ms| (ms + 1) / DAY_MS), !warnings.is_empty())
     }
@@ -107,12 +96,12 @@ mod tests {
         let views = Arc::new(Moving { inner, state: Mutex::new(state(100, None)) });
         let early = query_on(&views);
         assert_eq!(read(&early, 0), (Some(93), false));
-        assert_eq!(early.cutoffs_hash(), query_on(&views).cutoffs_hash());
+        assert_eq!(early.request.cutoffs_hash(), query_on(&views).request.cutoffs_hash());
 
         *views.state.lock() = state(100, Some(101));
         let late = query_on(&views);
         assert_eq!([read(&early, 0), read(&late, 0)], [(Some(93), false), (Some(94), false)]);
-        assert_ne!(early.cutoffs_hash(), late.cutoffs_hash());
+        assert_ne!(early.request.cutoffs_hash(), late.request.cutoffs_hash());
 
         *views.state.lock() = state(101, None);
         assert_eq!([read(&early, 0), read(&late, 0)], [(Some(93), true), (Some(94), false)]);

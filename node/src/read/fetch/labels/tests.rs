@@ -1,16 +1,22 @@
 //! Compares series and label calls with a model that relabels first and matches then.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use proto::Labels;
+use proto::{Labels, MatchOp};
 
 use super::*;
 use crate::config::NodeConfig;
-use crate::read::fakes::{self, FakeReplica};
-use crate::read::labeled::LabeledReplica;
-use crate::read::sources::TimeRange;
+use crate::read::Fanout;
+use crate::read::context::TimeRange;
+use crate::read::context::label_rules::EXPORTED;
+use crate::read::fakes;
+use crate::read::fakes::FakeReplica;
+use crate::read::fetch::fakes::{FakeStage, context_with, labels_in, selection};
+use crate::read::lookups::names::{as_labels, label_names, label_sets, label_values};
+use crate::read::select::Pipeline;
+use crate::read::sources::labeled::LabeledReplica;
 use crate::scope::TenantScope;
 use crate::tenants::label_policy::{Allowed, LabelPolicy};
 
@@ -75,16 +81,18 @@ async fn compare(series: Vec<Pairs>, matchers: Vec<Matcher>) {
     let model = Selection { matchers: matchers.clone(), ..Selection::default() };
     let expected: BTreeSet<Labels> =
         series.into_iter().map(shown).filter(|labels| model.takes_labels(labels)).collect();
-    assert_finds(&fanout, matchers, expected).await;
+    assert_finds(&fanout.pipeline(), matchers, expected).await;
 }
 
 /// The reader's selectors see the usual labels, and its matchers those without the tenant.
 async fn compare_omitting(series: Vec<Pairs>, matchers: Vec<Matcher>, allowed: Vec<Matcher>) {
-    let fanout = fanout(&series);
-    fanout.slot.imply(proto::TenantName::new("a").unwrap());
+    let mut pipeline = fanout(&series).pipeline();
+    let request = Arc::make_mut(&mut pipeline.context.request);
+    request.scope = TenantScope::Only([proto::TenantName::new("a").unwrap()].into());
+    request.labels.hides_tenant = true;
     let entry = Allowed { tenants: TenantScope::All, matchers: allowed.clone() };
     if !allowed.is_empty() {
-        fanout.slot.restrict(LabelPolicy(vec![entry]));
+        request.policy = Some(LabelPolicy(vec![entry]));
     }
     let allowed = Selection { matchers: allowed, ..Selection::default() };
     let mut model = Selection { matchers: matchers.clone(), ..Selection::default() };
@@ -99,18 +107,22 @@ async fn compare_omitting(series: Vec<Pairs>, matchers: Vec<Matcher>, allowed: V
             expected.insert(Labels::from_pairs(pairs).unwrap());
         }
     }
-    assert_finds(&fanout, matchers, expected).await;
+    assert_finds(&pipeline, matchers, expected).await;
 }
 
-async fn assert_finds(fanout: &Fanout, matchers: Vec<Matcher>, expected: BTreeSet<Labels>) {
+async fn assert_finds(pipeline: &Pipeline, matchers: Vec<Matcher>, expected: BTreeSet<Labels>) {
     let selectors = vec![matchers];
-    let sets = fanout.label_sets(&selectors, TimeRange::ALWAYS).await.unwrap().items;
+    let sets =
+        label_sets(pipeline, &selectors, TimeRange::ALWAYS, as_labels(&pipeline.context.slot))
+            .await
+            .unwrap()
+            .items;
     assert_eq!(sets, Vec::from_iter(expected.clone()));
     let names = expected.iter().flatten().map(|(name, _)| name.to_owned()).collect();
-    assert_eq!(fanout.label_names(&selectors, TimeRange::ALWAYS).await.unwrap().items, names);
+    assert_eq!(label_names(pipeline, &selectors, TimeRange::ALWAYS).await.unwrap().items, names);
     for name in NAMES {
         let values = expected.iter().filter_map(|labels| labels.get(name)).map(str::to_owned);
-        let found = fanout.label_values(name, &selectors, TimeRange::ALWAYS).await.unwrap();
+        let found = label_values(pipeline, name, &selectors, TimeRange::ALWAYS).await.unwrap();
         assert_eq!(found.items, values.collect(), "{name}");
     }
 }
@@ -149,4 +161,21 @@ async fn the_values_of_a_replica_label_are_the_servers() {
     fanout.replica_labels = vec!["server".to_owned()];
     let found = fanout.label_values("server", &Vec::new(), TimeRange::ALWAYS).await.unwrap();
     assert_eq!(Vec::from_iter(found.items), ["a", "b"]);
+}
+
+#[tokio::test]
+async fn the_inner_stage_gets_one_selection_for_each_selector_of_the_policy() {
+    let entries = ["x", "y"].map(|job| Allowed {
+        tenants: TenantScope::All,
+        matchers: vec![Matcher::equal("job", job)],
+    });
+    let context = context_with(|it| it.policy = Some(LabelPolicy::of(entries)));
+    let mut inner = FakeStage::default();
+    for job in ["x", "y", "z"] {
+        inner.replica.add("a", &[("__name__", "up"), ("job", job)], &[(1, 1.0)]);
+    }
+    let stage = ShownLabels(inner);
+    let fetched = stage.series(&context, &selection("up")).await.unwrap();
+    assert_eq!(labels_in(fetched), [r#"up{job="x"}"#, r#"up{job="y"}"#]);
+    assert_eq!(stage.0.asked().len(), 2);
 }

@@ -9,13 +9,13 @@ use cluster::Domains;
 use proto::NodeId;
 
 use super::completeness::ReplicaRead;
-use super::sources::{ReadView, RingReplicas, TimeRange};
+use crate::read::context::{ReadView, RingReplicas, TimeRange};
 
 /// The nodes with accepted damage, each with the time before which its samples have expired.
-pub(super) struct AcceptedDamage(pub BTreeMap<NodeId, i64>);
+pub(crate) struct AcceptedDamage(pub BTreeMap<NodeId, i64>);
 
 /// Why a response may lack such samples.
-pub(super) struct Shortfall {
+pub(crate) struct Shortfall {
     pub why: String,
     /// The nodes that may have the last copy, and did not respond in full.
     pub failed: BTreeSet<NodeId>,
@@ -23,7 +23,7 @@ pub(super) struct Shortfall {
 
 impl AcceptedDamage {
     /// Adds to the reasons of `completeness.rs`, which counts these nodes as whole.
-    pub(super) fn judge(
+    pub(crate) fn judge(
         &self,
         view: &ReadView,
         domains: &Domains,

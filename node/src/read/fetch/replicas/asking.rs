@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::Domains;
@@ -17,20 +17,16 @@ use super::accepted_damage::AcceptedDamage;
 use super::completeness::{
     BucketRead, ReplicaRead, judge_in, lacks_only_lost, needed_until_ms, ring_needed_until_ms,
 };
-use super::notices::{Effect, Notice, Reader};
-use super::server::judged;
-use super::sources::{
-    BucketReader, BucketShare, Completeness, LocalReplica, ReadView, RemoteReplicas, RingReplicas,
-    TenantView, TimeRange, Views,
-};
-use super::{QuerySlot, ReadError, TenantScope};
+use super::coverage::{Coverage, Next, Round};
 use crate::codes::Code;
-use coverage::{Coverage, Next, Round};
-
-mod coverage;
+use crate::read::context::{
+    BucketShare, Completeness, Fetched, LocalReplica, Notice, QuerySlot, ReadContext, ReadError,
+    ReadView, RingReplicas, Sources, TenantView, TimeRange,
+};
+use crate::read::sources::server::judged;
 
 /// Time limit for a node that the cluster believes to be down.
-pub(super) const DOWN_NODE_DEADLINE: Duration = Duration::from_secs(2);
+pub(crate) const DOWN_NODE_DEADLINE: Duration = Duration::from_secs(2);
 /// Time that the other replicas still get once the answer is complete without them.
 const SPARE_REPLICA_TIME: Duration = Duration::from_millis(100);
 /// How often a read that waits for a copy checks whether its node is still alive.
@@ -38,50 +34,11 @@ const LIVENESS_CHECK: Duration = Duration::from_millis(250);
 /// A replica is slow if it takes this much longer than the others, and three times as long.
 pub(super) const HEDGE_AFTER_MIN: Duration = Duration::from_millis(250);
 
-/// All sources of a node.
-#[derive(Clone)]
-pub struct Sources {
-    /// This node.
-    pub local: Arc<dyn LocalReplica>,
-    /// Its peers.
-    pub remote: Arc<dyn RemoteReplicas>,
-    /// The bucket, if this node reads it.
-    pub bucket: Option<Arc<dyn BucketReader>>,
-    /// The last answer needed the bucket for samples before this time, milliseconds. The next one
-    /// asks the bucket for as much at once, without waiting for the nodes.
-    pub bucket_until_ms: Arc<AtomicI64>,
-    /// The cluster's rings and members.
-    pub views: Arc<dyn Views>,
-}
-
-/// One reader's access to all sources.
-#[derive(Clone)]
-pub struct Fanout {
-    /// The sources.
-    pub sources: Sources,
-    /// The tenants that the reader may see.
-    pub scope: TenantScope,
-    /// Label that shows the tenant.
-    pub tenant_label: String,
-    /// Labels that only tell replicas apart and are dropped. If empty, replicas stay apart.
-    pub replica_labels: Vec<String>,
-    /// The resolution to which data may be downsampled, in milliseconds; 0 for raw samples.
-    pub resolution_max_ms: i64,
-    /// Whether the reader takes an incomplete answer, with warnings, instead of an error.
-    pub partial_response: bool,
-    /// When the request times out.
-    pub deadline: Instant,
-    /// The query's slot and memory, shared by all work for it.
-    pub slot: Arc<QuerySlot>,
-}
-
-/// Parts of an answer, one for each source that answered.
-#[derive(Debug)]
-pub struct Answer<T> {
-    /// The parts, in order of the sources.
-    pub parts: Vec<T>,
-    /// Why it may be incomplete; empty if it is complete.
-    pub warnings: Vec<String>,
+/// The cluster's own sources, as one read calls them.
+pub(super) struct ReplicaSet<'c> {
+    pub context: &'c ReadContext,
+    pub sources: &'c Sources,
+    pub slot: &'c Arc<QuerySlot>,
 }
 
 type Reply<T> = Result<(T, Completeness), ReadError>;
@@ -98,7 +55,11 @@ enum Source {
     Bucket,
 }
 
-impl Fanout {
+impl<'c> ReplicaSet<'c> {
+    pub(super) fn of(context: &'c ReadContext) -> ReplicaSet<'c> {
+        ReplicaSet { context, sources: &context.sources, slot: &context.slot }
+    }
+
     /// Asks enough of the replicas that may hold these tenants and times, and the bucket.
     /// Asks the bucket again if more samples have left the nodes' disks than at the last answer.
     ///
@@ -112,7 +73,7 @@ impl Fanout {
         local: impl FnOnce(&dyn LocalReplica) -> Result<T, ReadError> + Send + 'static,
         remote: impl Fn(NodeId) -> BoxFuture<'a, Reply<T>>,
         mut bucket: Option<BucketQuestion<'a, T>>,
-    ) -> Result<Answer<T>, ReadError> {
+    ) -> Result<Fetched<T>, ReadError> {
         self.check_state()?;
         let TenantView { mut view, domains, is_narrowed, owners } =
             self.sources.views.view_for(times, tenants);
@@ -140,7 +101,7 @@ impl Fanout {
         let mut asked = Vec::from_iter(round.awaited.iter().copied().map(&ask_node));
         if !is_narrowed || view.rings.iter().any(|ring| ring.nodes.contains(&view.own)) {
             let own = self.local(times, local);
-            asked.insert(0, within(Source::Node(view.own), self.deadline, Box::pin(own)));
+            asked.insert(0, within(Source::Node(view.own), self.context.deadline, Box::pin(own)));
             round.awaited.insert(view.own);
         } else {
             // A read of the bucket may wait for it.
@@ -191,14 +152,6 @@ impl Fanout {
         self.conclude(&view, &domains, times, replies)
     }
 
-    /// For reads that do not select series. The guard keeps restricted users away from them too.
-    pub(super) fn check_unrestricted(&self) -> Result<(), ReadError> {
-        match self.slot.policy() {
-            Some(_) => Err(ReadError::Limit("this cannot be restricted by label".to_owned())),
-            None => Ok(()),
-        }
-    }
-
     /// A warning cannot make up for deleted samples that an old state would show.
     fn check_state(&self) -> Result<(), ReadError> {
         let why = match self.sources.views.has_caught_up() {
@@ -212,14 +165,6 @@ impl Fanout {
                 "this node may not know what is deleted, because {why}"
             )))
         })
-    }
-
-    /// The warnings of an answer that comes from this node's state of the cluster alone.
-    pub(super) fn warnings_of_state(&self, view: ReadView) -> Result<Vec<String>, ReadError> {
-        let view = ReadView { rings: Vec::new(), ..view };
-        Ok(self
-            .conclude::<()>(&view, &Domains::default(), TimeRange::TIMELESS, Vec::new())?
-            .warnings)
     }
 
     /// Takes the rings that cannot have the tenants' samples out of a view, so that their trouble
@@ -269,7 +214,7 @@ impl Fanout {
         bucket: &BucketQuestion<'a, T>,
         share: BucketShare,
     ) -> Asked<'a, T> {
-        within(Source::Bucket, self.half_of_the_time(), (bucket.ask)(share))
+        within(Source::Bucket, self.context.half_of_the_time(), (bucket.ask)(share))
     }
 
     /// The replies in the order in which the sources were asked. Once the response is complete, the
@@ -362,16 +307,11 @@ impl Fanout {
     /// Half of the time that is left, so that the query can still be answered without the node;
     /// less for a node that is known to be down.
     fn deadline_of(&self, view: &ReadView, node: NodeId) -> Instant {
-        let half = self.half_of_the_time();
+        let half = self.context.half_of_the_time();
         let is_down = view.is_lease_valid && !view.live.contains(&node);
         let limit =
             if self.slot.has_missed(node) { SPARE_REPLICA_TIME } else { DOWN_NODE_DEADLINE };
         if is_down { half.min(Instant::now() + limit) } else { half }
-    }
-
-    pub(super) fn half_of_the_time(&self) -> Instant {
-        let now = Instant::now();
-        now + self.deadline.saturating_duration_since(now) / 2
     }
 
     /// A source had no memory, so a smaller piece of the query may succeed.
@@ -386,7 +326,7 @@ impl Fanout {
         domains: &Domains,
         times: TimeRange,
         replies: Vec<(Source, Reply<T>)>,
-    ) -> Result<Answer<T>, ReadError> {
+    ) -> Result<Fetched<T>, ReadError> {
         let mut parts = Vec::new();
         let mut replicas = BTreeMap::new();
         let mut bucket = BucketRead::Full;
@@ -429,31 +369,19 @@ impl Fanout {
         let is_lost = !reasons.is_empty()
             && !may_return
             && lacks_only_lost(view, domains, &replicas, &damaged, &bucket);
-        let warnings = self.accept_missing(reasons.into_iter().map(Notice::Incomplete), is_lost)?;
-        Ok(Answer { parts, warnings })
+        let missing = reasons.into_iter().map(Notice::Incomplete);
+        Ok(Fetched { parts, notices: self.context.accept_missing(missing, is_lost)? })
     }
+}
 
-    /// Every reader reads its sources as one of these two.
-    pub(super) fn reader(&self) -> Reader {
-        if self.partial_response { Reader::Query } else { Reader::StrictQuery }
-    }
-
-    /// The warnings of a read that lacks data, or its error. `is_lost` if no later read has more.
-    pub(super) fn accept_missing(
-        &self,
-        notices: impl IntoIterator<Item = Notice>,
-        is_lost: bool,
-    ) -> Result<Vec<String>, ReadError> {
-        let is_strict = self.slot.accepts_only_losses() && !is_lost;
-        let reader = if is_strict { Reader::StrictQuery } else { self.reader() };
-        let notices = Vec::from_iter(notices);
-        let texts = Vec::from_iter(notices.iter().map(Notice::to_string));
-        if notices.iter().any(|notice| notice.effect(reader) == Effect::Fail) {
-            return Err(ReadError::Unavailable(texts.join("; ")));
-        }
-        self.slot.note(notices);
-        Ok(texts)
-    }
+/// The notices of a result that comes from this node's copy of the cluster state alone.
+pub(crate) fn notices_of_state(
+    context: &ReadContext,
+    view: ReadView,
+) -> Result<Vec<Notice>, ReadError> {
+    let view = ReadView { rings: Vec::new(), ..view };
+    let set = ReplicaSet::of(context);
+    Ok(set.conclude::<()>(&view, &Domains::default(), TimeRange::TIMELESS, Vec::new())?.notices)
 }
 
 /// The time before which the answer needs the bucket, judged by the nodes' replies.

@@ -12,9 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::Domains;
 use proto::NodeId;
 
-use super::Notice;
-use super::sources::{ReadView, RingReplicas, TimeRange};
 use crate::codes::Code;
+use crate::read::context::{Notice, ReadView, RingReplicas, TimeRange};
 
 /// The outcome of reading a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,7 +43,7 @@ pub fn bucket_needed_until_ms(view: &ReadView, answers: &BTreeMap<NodeId, Replic
 }
 
 /// The same if nodes share failure domains.
-pub(super) fn needed_until_ms(
+pub(crate) fn needed_until_ms(
     view: &ReadView,
     domains: &Domains,
     answers: &BTreeMap<NodeId, ReplicaRead>,
@@ -53,7 +52,7 @@ pub(super) fn needed_until_ms(
     rings.max().unwrap_or(i64::MAX)
 }
 
-pub(super) fn ring_needed_until_ms(
+pub(crate) fn ring_needed_until_ms(
     ring: &RingReplicas,
     domains: &Domains,
     answers: &BTreeMap<NodeId, ReplicaRead>,
@@ -88,7 +87,7 @@ pub fn judge(
 }
 
 /// The same if nodes share failure domains. Each is the text of a [`Notice::Incomplete`].
-pub(super) fn judge_in(
+pub(crate) fn judge_in(
     view: &ReadView,
     domains: &Domains,
     times: TimeRange,
@@ -117,7 +116,7 @@ pub(super) fn judge_in(
 
 /// Whether a response lacks only samples that are lost, so that no later one would have more. The
 /// `damaged` nodes have sent all that they still have.
-pub(super) fn lacks_only_lost(
+pub(crate) fn lacks_only_lost(
     view: &ReadView,
     domains: &Domains,
     answers: &BTreeMap<NodeId, ReplicaRead>,

@@ -9,10 +9,10 @@ use cluster::Domains;
 use journal::planted;
 use proto::NodeId;
 
-use crate::read::sources::{ReadView, RingReplicas, TimeRange};
+use crate::read::context::{ReadView, RingReplicas, TimeRange};
 
 /// The replicas of one read.
-pub(super) struct Coverage<'v> {
+pub(crate) struct Coverage<'v> {
     pub view: &'v ReadView,
     pub domains: &'v Domains,
     pub times: TimeRange,
@@ -21,7 +21,7 @@ pub(super) struct Coverage<'v> {
 
 /// How far a read has got with its replicas.
 #[derive(Default)]
-pub(super) struct Round {
+pub(crate) struct Round {
     pub skipped: BTreeSet<NodeId>,
     pub awaited: BTreeSet<NodeId>,
     pub failed: BTreeSet<NodeId>,
@@ -34,7 +34,7 @@ pub(super) struct Round {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(crate) enum Next {
     Wait,
     /// The skipped replicas could stand in for all that are awaited.
     Hedge,
@@ -47,7 +47,7 @@ pub(super) enum Next {
 
 impl Coverage<'_> {
     /// The replicas to skip. A suspect is down or cannot be relied on; `owners` hold the most.
-    pub(super) fn skipped(
+    pub(crate) fn skipped(
         &self,
         is_suspect: impl Fn(NodeId) -> bool,
         owners: &BTreeSet<NodeId>,
@@ -73,7 +73,7 @@ impl Coverage<'_> {
         skipped
     }
 
-    pub(super) fn next(&self, round: &Round) -> Next {
+    pub(crate) fn next(&self, round: &Round) -> Next {
         let Round { skipped, awaited, failed, restarted, down, has_deleted } = round;
         // Without a bucket, any replica may still have what another one has deleted.
         let is_enough = |absent: &[&BTreeSet<NodeId>]| {
@@ -132,7 +132,9 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::read::completeness::{BucketRead, ReplicaRead, judge_in, needed_until_ms};
+    use crate::read::fetch::replicas::completeness::{
+        BucketRead, ReplicaRead, judge_in, needed_until_ms,
+    };
 
     const TIMES: TimeRange = TimeRange { start_ms: 50, end_ms: 99 };
     /// The tens are the zone.

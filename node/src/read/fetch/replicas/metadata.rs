@@ -7,49 +7,31 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use proto::{Matcher, MetadataEntry, NodeId, TenantName};
+use proto::{MetadataEntry, NodeId};
 
-use super::fanout::Fanout;
-use super::names::{Families, Found};
-use super::sources::{Completeness, LocalReplica, MetadataPage, MetadataSelection, TimeRange};
-use super::{Budget, QuerierError, QuerySlot, ReadError, RunningQuery};
+use super::asking::ReplicaSet;
+use crate::read::context::{
+    Completeness, Fetched, LocalReplica, MetadataPage, MetadataSelection, Notice, QuerySlot,
+    ReadContext, ReadError, TimeRange, held_bytes,
+};
+use crate::read::sources::endpoints::Reachable;
 
 /// Memory of a page.
 const PAGE_BYTES: u64 = 512 << 10;
-/// Allocators round small sizes up to a multiple of this.
-const ALLOCATION_BYTES: usize = 16;
-
-/// Bytes of memory for a copy of an entry, in a list or tree that may be half empty.
-pub(super) fn held_bytes(entry: &MetadataEntry) -> u64 {
-    let MetadataEntry { family, help, unit, .. } = entry;
-    let texts = [family, help, unit].map(|text| text.len().next_multiple_of(ALLOCATION_BYTES));
-    (2 * size_of::<MetadataEntry>() + texts.iter().sum::<usize>()) as u64
-}
-
-impl MetadataSelection {
-    /// All families of the tenants that match, on one page.
-    pub fn of(tenants: Vec<Matcher>) -> MetadataSelection {
-        MetadataSelection { tenants, family: None, after: None, page_bytes: u64::MAX, budget: None }
-    }
-
-    pub(super) fn takes_tenant(&self, tenant: &TenantName) -> bool {
-        self.tenants.iter().all(|matcher| matcher.matches(tenant.as_str()))
-    }
-}
 
 /// Reads the pages of one source into the entries of all.
 #[derive(Clone)]
-struct PageReader {
+struct MetadataReader {
     selection: MetadataSelection,
     entries: Arc<Mutex<BTreeSet<MetadataEntry>>>,
     slot: Arc<QuerySlot>,
 }
 
-impl PageReader {
+impl MetadataReader {
     /// A reader for one node; `None` is this one.
-    fn at(&self, fanout: &Fanout, node: Option<NodeId>) -> PageReader {
+    fn at(&self, context: &ReadContext, node: Option<NodeId>) -> MetadataReader {
         let mut reader = self.clone();
-        reader.selection.tenants = fanout.tenants_at(node, &self.selection.tenants);
+        reader.selection.tenants = context.tenants_at(node, &self.selection.tenants);
         reader
     }
 
@@ -81,12 +63,12 @@ impl PageReader {
 
     async fn read_remote(
         mut self,
-        fanout: &Fanout,
+        context: &ReadContext,
         node: NodeId,
     ) -> Result<((), Completeness), ReadError> {
         let mut all = Completeness::complete();
         loop {
-            let asked = fanout.sources.remote.metadata_page(node, &self.selection);
+            let asked = context.sources.remote.metadata_page(node, &self.selection);
             let (page, completeness) = asked.await?;
             all = all.and(completeness);
             if !self.add(page)? {
@@ -96,58 +78,37 @@ impl PageReader {
     }
 }
 
-impl Fanout {
-    /// Metadata of all metric families in the reader's scope, or of one family.
-    pub async fn metadata(&self, family: Option<&str>) -> Result<Found<Families>, ReadError> {
-        let Found { items, warnings } = self.metadata_entries(family).await?;
-        Ok(Found { items: by_family(items, &self.slot.budget)?, warnings })
-    }
-
-    async fn metadata_entries(
-        &self,
-        family: Option<&str>,
-    ) -> Result<Found<Vec<MetadataEntry>>, ReadError> {
-        self.check_unrestricted()?;
-        let (tenants, _) = self.split(&[]);
-        let of_endpoints = self.metadata_of_endpoints(family.unwrap_or_default());
-        let family = family.map(str::to_owned);
-        let selection = MetadataSelection {
-            family,
-            page_bytes: PAGE_BYTES,
-            ..MetadataSelection::of(tenants.clone())
-        };
-        let reader = PageReader { selection, entries: Arc::default(), slot: self.slot.clone() };
-        let own = reader.at(self, None);
-        let asked = self.ask(
-            TimeRange::TIMELESS,
-            &tenants,
-            move |replica| own.read_local(replica),
-            |node| Box::pin(reader.at(self, Some(node)).read_remote(self, node)),
-            None,
-        );
-        let (own, others) = futures::future::try_join(asked, of_endpoints).await?;
-        let warnings = own.warnings.into_iter().chain(others.warnings).collect();
-        let mut entries = std::mem::take(&mut *reader.entries.lock());
-        entries.extend(others.parts.into_iter().flatten());
-        Ok(Found { items: entries.into_iter().collect(), warnings })
-    }
-}
-
-impl RunningQuery<'_> {
-    /// [`RunningQuery::metadata`] as one list, sorted by family, which takes half the memory.
-    pub async fn metadata_entries(
-        &self,
-        family: Option<&str>,
-    ) -> Result<Found<Vec<MetadataEntry>>, QuerierError> {
-        self.fanout.metadata_entries(family).await.map_err(|error| self.counted(error.into()))
-    }
-}
-
-fn by_family(entries: Vec<MetadataEntry>, budget: &Budget) -> Result<Families, ReadError> {
-    budget.take(entries.iter().map(held_bytes).sum())?;
-    let mut families = Families::new();
-    for entry in entries {
-        families.entry(entry.family.clone()).or_insert_with(|| Vec::with_capacity(1)).push(entry);
-    }
-    Ok(families)
+/// The entries of one family or of all, sorted by family, from the nodes and the endpoints.
+pub(crate) async fn read_metadata(
+    context: &ReadContext,
+    endpoints: Option<&Reachable>,
+    family: Option<&str>,
+) -> Result<(Vec<MetadataEntry>, Vec<Notice>), ReadError> {
+    context.check_unrestricted()?;
+    let (tenants, _) = context.split(&[]);
+    let of_endpoints = async {
+        match endpoints {
+            Some(stores) => Box::pin(stores.metadata(context, family.unwrap_or_default())).await,
+            None => Ok(Fetched::default()),
+        }
+    };
+    let selection = MetadataSelection {
+        family: family.map(str::to_owned),
+        page_bytes: PAGE_BYTES,
+        ..MetadataSelection::of(tenants.clone())
+    };
+    let reader = MetadataReader { selection, entries: Arc::default(), slot: context.slot.clone() };
+    let own = reader.at(context, None);
+    let set = ReplicaSet::of(context);
+    let asked = set.ask(
+        TimeRange::TIMELESS,
+        &tenants,
+        move |replica| own.read_local(replica),
+        |node| Box::pin(reader.at(context, Some(node)).read_remote(context, node)),
+        None,
+    );
+    let (own, others) = futures::future::try_join(asked, of_endpoints).await?;
+    let mut entries = std::mem::take(&mut *reader.entries.lock());
+    entries.extend(others.parts.into_iter().flatten());
+    Ok((entries.into_iter().collect(), [own.notices, others.notices].concat()))
 }

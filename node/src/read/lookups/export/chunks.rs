@@ -13,9 +13,8 @@ use storage::series::ENCODING_XOR;
 use storage::{Chunk, ChunkView};
 
 use super::{Export, ExportedSeries, level};
-use crate::read::samples::{Replica, Wanted, read_copies};
-use crate::read::sources::TimeRange;
-use crate::read::{Notice, ReadError};
+use crate::read::context::{Notice, ReadError, TimeRange};
+use crate::read::decode::samples::{Replica, Wanted, read_copies};
 
 /// The encodings that all readers know.
 const PORTABLE: [u8; 3] = [ENCODING_XOR, ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
@@ -207,7 +206,7 @@ fn encode(samples: &Columns) -> Vec<Chunk> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::read::downsampled::Downsampled;
+    use crate::read::decode::downsampled::Downsampled;
 
     fn views(spans: &[(i64, i64)]) -> Vec<ChunkView<'static>> {
         let spans = spans.iter().copied();

@@ -15,8 +15,9 @@ use storage::{Chunk, ChunkView};
 use super::*;
 use crate::config::QueryConfig;
 use crate::env::SystemClock;
+use crate::read::context::{Admission, Notice, TenantScope};
+use crate::read::evaluation::{Querier, QueryParts};
 use crate::read::fakes::{FakeReplica, sources};
-use crate::read::{Admission, Notice, Querier, QueryParts, TenantScope};
 
 const BYTES_MAX: u64 = 2 << 20;
 const DELTAS: (&str, &str) = (TEMPORALITY_LABEL, DELTA);

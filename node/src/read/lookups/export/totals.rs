@@ -7,8 +7,7 @@ use proto::FloatHistogram;
 use proto::histogram::CounterResetHint;
 use query::Columns;
 
-use crate::read::sources::TimeRange;
-use crate::read::{QuerySlot, ReadError};
+use crate::read::context::{QuerySlot, ReadError, TimeRange};
 
 /// Senders export every minute by default, so deltas that are further apart are sparse.
 const SPARSE_MS: i64 = 90_000;

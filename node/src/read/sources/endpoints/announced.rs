@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::calls::InfoResponse;
 use super::discovery::FORGET_AFTER;
 use crate::config::millis;
-use crate::read::replica_labels::shard_of;
-use crate::read::sources::TimeRange;
+use crate::read::context::TimeRange;
+use crate::read::context::replica_labels::shard_of;
 
 /// The servers of a pair never start at quite the same time.
 const START_SKEW_MS_MAX: i64 = 2 * 60_000;

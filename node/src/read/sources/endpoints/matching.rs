@@ -7,7 +7,7 @@ use storage::Selection;
 
 use super::announced::{Announced, may_match};
 use super::file::Owner;
-use crate::read::shown::by_external;
+use crate::read::context::label_rules::by_external;
 use crate::scope::TenantScope;
 
 /// A call has a matcher `!=` on this label for each cluster that it has passed. No series has the
@@ -74,7 +74,7 @@ impl Known<'_> {
 }
 
 /// Takes the clusters that a read has passed out of its selection.
-pub(super) fn split_via(selection: &Selection) -> (Vec<Matcher>, Cow<'_, Selection>) {
+pub(crate) fn split_via(selection: &Selection) -> (Vec<Matcher>, Cow<'_, Selection>) {
     let is_via = |it: &Matcher| it.name() == VIA_LABEL && it.op() == MatchOp::NotEqual;
     if !selection.matchers.iter().any(|it| is_via(it) && it.matches_empty()) {
         return (Vec::new(), Cow::Borrowed(selection));

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::future::{try_join, try_join_all};
+use futures::future::try_join_all;
 use journal::planted;
 use parking_lot::Mutex;
 use proto::labels::METRIC_NAME;
@@ -16,14 +16,15 @@ use tonic::{Code, Status};
 use super::announced::Announced;
 use super::calls::{RawCall, describe};
 use super::file::Owner;
-use super::matching::{VIA_BESIDE, VIA_LABEL, VIA_PAIR, split_via};
+use super::matching::{VIA_BESIDE, VIA_LABEL, VIA_PAIR};
 use super::requests::{Call, Wanted};
 use super::store::Store;
 use super::unpacking::{Unpacked, Unpacker};
 use super::{Endpoints, Surroundings};
 use crate::codes::Code::{NotDeleted, OnlyDownsampled};
-use crate::read::sources::TimeRange;
-use crate::read::{Answer, Fanout, Notice, ReadError, TenantScope};
+use crate::read::context::{
+    Fetched, Notice, Reach, ReadContext, ReadError, TenantScope, TimeRange,
+};
 
 /// A year of one series that is scraped every five seconds fits.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
@@ -32,27 +33,12 @@ const BATCH_BYTES: usize = 256 << 10;
 /// What a message costs beside its bytes, so that a stream of empty ones ends too.
 const MESSAGE_BYTES: usize = 64;
 
-/// Which endpoints a query reads.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
-    /// One server of each HA pair is enough if the query deduplicates them.
-    All,
-    /// For rules: one is enough even for their checks without deduplication.
-    OneOfEachPair,
-    /// For calls that cannot tell which clusters they have passed.
-    NoQueriers,
-    /// For a deletion: those that may have the series get a warning, and are not read.
-    OnlyWarn,
-    /// For Thanos Query, and for what the ruler has written itself.
-    Nowhere,
-}
-
 /// What [`Reach::OnlyWarn`] says of a store. Version 0.5 looks for these words.
 const NOT_DELETED: &str =
     "may have such series too. They are not deleted, and queries still show them";
 
 /// The stores of one query.
-pub(in crate::read) struct Reachable {
+pub(crate) struct Reachable {
     stores: Vec<Arc<Store>>,
     reach: Reach,
     own_id: String,
@@ -61,15 +47,9 @@ pub(in crate::read) struct Reachable {
     missed: Mutex<BTreeMap<String, String>>,
 }
 
-impl std::fmt::Debug for Reachable {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_list().entries(self.stores.iter().map(|store| &store.address)).finish()
-    }
-}
-
 impl Endpoints {
     /// `None` if the query reads none.
-    pub(in crate::read) fn reachable(&self, reach: Reach) -> Option<Reachable> {
+    pub(crate) fn reachable(&self, reach: Reach) -> Option<Reachable> {
         let stores =
             Some(self.stores()).filter(|all| reach != Reach::Nowhere && !all.is_empty())?;
         Some(Reachable {
@@ -83,81 +63,72 @@ impl Endpoints {
 }
 
 impl Reachable {
-    pub(in crate::read) fn may_have(&self, selection: &Selection) -> bool {
+    pub(crate) fn may_have(&self, selection: &Selection) -> bool {
         self.stores.iter().any(|store| !store.selectors_for(selection).is_empty())
     }
+
+    /// `via` has the matchers that [`split_via`](super::split_via) has taken from the selection.
+    pub(crate) async fn series(
+        &self,
+        context: &ReadContext,
+        selection: &Selection,
+        via: &[Matcher],
+    ) -> Result<Fetched<PackedSeries>, ReadError> {
+        let read = Read { context, reachable: self, selection, via, wanted: Wanted::Series };
+        let Fetched { parts, notices } = read.all(Unpacked::into_series).await?;
+        Ok(Fetched { parts: parts.into_iter().flatten().collect(), notices })
+    }
+
+    /// The values of a stored label, or the stored label names if `name` is "".
+    pub(crate) async fn strings(
+        &self,
+        context: &ReadContext,
+        name: &str,
+        selection: &Selection,
+        via: &[Matcher],
+    ) -> Result<Fetched<BTreeSet<String>>, ReadError> {
+        let read = Read { context, reachable: self, selection, via, wanted: Wanted::Texts(name) };
+        read.all(|found| found.texts).await
+    }
+
+    pub(crate) async fn metadata(
+        &self,
+        context: &ReadContext,
+        family: &str,
+    ) -> Result<Fetched<BTreeSet<MetadataEntry>>, ReadError> {
+        let selection = &context.selection(&[], TimeRange::ALWAYS);
+        let wanted = Wanted::Metadata(family);
+        let read = Read { context, reachable: self, selection, via: &[], wanted };
+        read.all(|found| found.metadata).await
+    }
+}
+
+/// What one store has sent, and why it may be incomplete.
+#[derive(Default)]
+struct StoreReply {
+    parts: Vec<Unpacked>,
+    warnings: Vec<String>,
 }
 
 /// One read of the stores.
 #[derive(Clone, Copy)]
 struct Read<'a> {
-    fanout: &'a Fanout,
+    context: &'a ReadContext,
     reachable: &'a Reachable,
     selection: &'a Selection,
     via: &'a [Matcher],
     wanted: Wanted<'a>,
 }
 
-impl Fanout {
-    /// The selected series of the cluster and of its endpoints, not merged yet.
-    pub(in crate::read) async fn series(
-        &self,
-        selection: &Selection,
-    ) -> Result<Answer<Vec<PackedSeries>>, ReadError> {
-        let (via, selection) = split_via(selection);
-        let Some(read) = self.read_of(&selection, &via, Wanted::Series) else {
-            return self.own_series(&selection).await;
-        };
-        let others = read.all(Unpacked::into_series);
-        let (mut own, others) = Box::pin(try_join(self.own_series(&selection), others)).await?;
-        own.add(others);
-        Ok(own)
-    }
-
-    /// Values of a stored label, or the stored label names if `name` is "".
-    pub(in crate::read) async fn strings_of(
-        &self,
-        name: &str,
-        selection: &Selection,
-    ) -> Result<Answer<BTreeSet<String>>, ReadError> {
-        let (via, selection) = split_via(selection);
-        let Some(read) = self.read_of(&selection, &via, Wanted::Texts(name)) else {
-            return self.own_strings(name, &selection).await;
-        };
-        let both = try_join(self.own_strings(name, &selection), read.all(|found| found.texts));
-        let (mut own, others) = Box::pin(both).await?;
-        own.add(others);
-        Ok(own)
-    }
-
-    pub(in crate::read) async fn metadata_of_endpoints(
-        &self,
-        family: &str,
-    ) -> Result<Answer<BTreeSet<MetadataEntry>>, ReadError> {
-        let selection = self.selection(&[], TimeRange::ALWAYS);
-        match self.read_of(&selection, &[], Wanted::Metadata(family)) {
-            Some(read) => Box::pin(read.all(|found| found.metadata)).await,
-            None => Ok(Answer { parts: Vec::new(), warnings: Vec::new() }),
-        }
-    }
-
-    fn read_of<'a>(
-        &'a self,
-        selection: &'a Selection,
-        via: &'a [Matcher],
-        wanted: Wanted<'a>,
-    ) -> Option<Read<'a>> {
-        Some(Read { fanout: self, reachable: self.slot.reachable()?, selection, via, wanted })
-    }
-}
-
 impl Read<'_> {
-    async fn all<T>(self, part_of: fn(Unpacked) -> T) -> Result<Answer<T>, ReadError> {
-        let mut all = Answer { parts: Vec::new(), warnings: Vec::new() };
+    async fn all<T>(self, part_of: fn(Unpacked) -> T) -> Result<Fetched<T>, ReadError> {
+        let mut notices = Vec::new();
         let mut asked = Vec::new();
         for store in self.reachable.stores.iter().filter(|store| self.needs(store)) {
             match self.why_not_read(store) {
-                Some(why) => all.warnings.push(format!("endpoint {} {why}", store.address)),
+                Some(why) => {
+                    notices.push(Notice::EndpointLeftOut { address: store.address.clone(), why })
+                }
                 None => asked.push(&**store),
             }
         }
@@ -172,23 +143,23 @@ impl Read<'_> {
         for (store, reply) in each().filter(|(_, reply)| !reply.warnings.is_empty()) {
             let address = &store.address;
             if reply.warnings.iter().any(|why| OnlyDownsampled.is_in(why)) {
-                self.fanout.slot.note([Notice::CoarserAtEndpoint { address: address.clone() }]);
+                self.context.slot.note([Notice::CoarserAtEndpoint { address: address.clone() }]);
             }
             if !each().any(|(other, its)| its.warnings.is_empty() && self.stands_in(other, store)) {
                 let reasons = reply.warnings.iter().map(|why| format!("endpoint {address} {why}"));
                 lacking.extend(reasons.map(Notice::Incomplete));
             }
         }
-        all.warnings.extend(self.fanout.accept_missing(lacking, false)?);
-        all.parts.extend(replies.into_iter().flat_map(|reply| reply.parts).map(part_of));
-        Ok(all)
+        notices.extend(self.context.accept_missing(lacking, false)?);
+        let parts = replies.into_iter().flat_map(|reply| reply.parts).map(part_of).collect();
+        Ok(Fetched { parts, notices })
     }
 
     /// The labels in which servers may differ, if one of them is enough for the first caller.
     fn pair_labels(self) -> Vec<String> {
         let own = match self.reachable.reach {
             Reach::OneOfEachPair => &self.reachable.around.replica_labels,
-            _ => &self.fanout.replica_labels,
+            _ => &self.context.request.labels.replica_labels,
         };
         let sent = self.via.iter().filter_map(|it| it.value().strip_prefix(VIA_PAIR));
         let all = own.iter().map(String::as_str).chain(sent);
@@ -234,12 +205,12 @@ impl Read<'_> {
             && (!own.is_granary() || spec.authorization == its_spec.authorization)
     }
 
-    async fn of_store(self, store: &Store) -> Result<Answer<Unpacked>, ReadError> {
+    async fn of_store(self, store: &Store) -> Result<StoreReply, ReadError> {
         let why = match self.in_time(store).await {
             Ok(parts) => {
                 let sent = parts.iter().flat_map(|it| &it.warnings);
                 let warnings = sent.map(|text| format!("warns: {text}")).collect();
-                return Ok(Answer { parts, warnings });
+                return Ok(StoreReply { parts, warnings });
             }
             Err(ReadError::Unavailable(why)) => format!("could not be read ({why})"),
             Err(ReadError::Damaged(why)) => format!("has sent an invalid response ({why})"),
@@ -252,9 +223,9 @@ impl Read<'_> {
             Err(error @ (ReadError::Busy(_) | ReadError::Canceled)) => return Err(error),
         };
         if planted!("hide-failed-endpoint") {
-            return Ok(Answer { parts: Vec::new(), warnings: Vec::new() });
+            return Ok(StoreReply::default());
         }
-        Ok(Answer { parts: Vec::new(), warnings: vec![why] })
+        Ok(StoreReply { parts: Vec::new(), warnings: vec![why] })
     }
 
     fn needs(self, store: &Store) -> bool {
@@ -269,8 +240,7 @@ impl Read<'_> {
                 || self.reachable.reach == Reach::NoQueriers && it.is_querier()
                 || matches!(self.wanted, Wanted::Metadata(_)) && !it.has_metadata
         });
-        let is_of_tenant =
-            matches!(self.wanted, Wanted::Texts(name) if name == self.fanout.tenant_label);
+        let is_of_tenant = matches!(self.wanted, Wanted::Texts(name) if name == self.context.request.labels.tenant_label);
         let has_no_such_label = is_of_tenant && store.has_labeled_tenants();
         !is_skipped && !has_no_such_label && !store.selectors_for(self.selection).is_empty()
     }
@@ -279,7 +249,7 @@ impl Read<'_> {
         if self.reachable.reach == Reach::OnlyWarn {
             return Some(NotDeleted.tag(NOT_DELETED));
         }
-        let reads_all = self.fanout.scope == TenantScope::All;
+        let reads_all = self.context.request.scope == TenantScope::All;
         let may_be_foreign = match &store.entry.spec.owner {
             Owner::Labeled(scope) => *scope != TenantScope::All || !reads_all,
             // It may read this cluster, and the call cannot say that it comes from here.
@@ -297,7 +267,7 @@ impl Read<'_> {
             return Err(ReadError::Unavailable(why.clone()));
         }
         let began = Instant::now();
-        let until = self.fanout.half_of_the_time();
+        let until = self.context.half_of_the_time();
         let read = timeout_at(until, async {
             let announced = store.when_up().await?;
             // Its first call may have shown that it has none of the series.
@@ -406,13 +376,15 @@ impl Read<'_> {
         };
         let called = store.call(&raw).await;
         let mut messages = called.map_err(|status| self.failed(call, &status))?.into_inner();
-        let budget = &self.fanout.slot.budget;
+        let budget = &self.context.slot.budget;
         let mut unpacker = Unpacker {
             content,
             matchers: call.matchers.to_vec(),
-            implied: call.announced.implied_labels(&self.fanout.tenant_label),
+            implied: call.announced.implied_labels(&self.context.request.labels.tenant_label),
             tenant: store.tenant().clone(),
-            tenant_label: store.has_labeled_tenants().then(|| self.fanout.tenant_label.clone()),
+            tenant_label: store
+                .has_labeled_tenants()
+                .then(|| self.context.request.labels.tenant_label.clone()),
             split_label: store.around.split_label.clone(),
             budget: budget.clone(),
             found: Unpacked::default(),
@@ -431,13 +403,14 @@ impl Read<'_> {
                 has_ended = message.is_none();
                 batch.extend(message);
             }
-            let unpacked = self.fanout.compute(move || unpacker.add_all(&batch).map(|()| unpacker));
+            let unpacked =
+                self.context.compute(move || unpacker.add_all(&batch).map(|()| unpacker));
             unpacker = unpacked.await??;
         }
         if let (Wanted::Texts(""), Some(label)) = (self.wanted, &unpacker.tenant_label) {
             unpacker.found.texts.remove(label);
         }
-        self.fanout.slot.count_endpoint(&store.address, began, unpacker.found.series, total_bytes);
+        self.context.slot.count_endpoint(&store.address, began, unpacker.found.series, total_bytes);
         Ok(unpacker.found)
     }
 
@@ -446,7 +419,7 @@ impl Read<'_> {
             return ReadError::Unavailable(describe(status));
         }
         // It has the same kind of limit as this node, so a smaller piece of the query may fit.
-        self.fanout.slot.note_refusal();
+        self.context.slot.note_refusal();
         ReadError::Limit(describe(status))
     }
 }

@@ -9,8 +9,8 @@ use storage::Selection;
 use super::announced::Announced;
 use super::matching::VIA_LABEL;
 use super::unpacking::{COARSE_MS, Content, FINE_MS};
-use crate::read::scope::op_number;
-use crate::read::shown::present;
+use crate::read::context::label_rules::present;
+use crate::read::context::scope::op_number;
 
 /// Series in one message. Thanos does not limit the bytes of a batch, so long ones come singly.
 const BATCH_SERIES: i64 = 64;

@@ -25,7 +25,7 @@ use super::matching::Known;
 use super::servers::{Servers, is_same_server};
 use crate::config::endpoints::host_of;
 use crate::env::StoreAddress;
-use crate::read::ReadError;
+use crate::read::context::ReadError;
 
 /// granary has these keys in its response to `Info`.
 pub(crate) const CLUSTER_KEY: &str = "granary-cluster";

@@ -17,8 +17,7 @@ use super::file::{Owner, specs_of};
 use super::matching::Known;
 use super::unpacking::{COARSE_MS, Content, FINE_MS, Unpacked, Unpacker};
 use super::*;
-use crate::read::sources::TimeRange;
-use crate::read::{ReadError, TenantScope};
+use crate::read::context::{ReadError, TenantScope, TimeRange};
 use crate::tenants::label_policy::matchers_of;
 
 fn tenant(name: &str) -> TenantName {

@@ -17,8 +17,7 @@ use storage::{Budget, ChunkView, PackedSeries};
 
 use super::announced::LabelSet;
 use super::calls::shortened;
-use crate::read::ReadError;
-use crate::read::metadata::held_bytes;
+use crate::read::context::{ReadError, held_bytes};
 
 /// The resolutions of Thanos.
 pub(super) const FINE_MS: i64 = 5 * 60_000;

@@ -7,7 +7,7 @@ use proto::rpc::{Completeness, SelectResponse};
 use storage::PackedSeries;
 use storage::packed::PackedGroup;
 
-use crate::read::wire::{put_chunk, put_series};
+use crate::read::sources::wire::{put_chunk, put_series};
 
 /// Most series in one message.
 pub const MESSAGE_SERIES_MAX: usize = 1024;

@@ -16,8 +16,8 @@ use storage::usage::{BlockUsage, Grouping, UsageCache};
 use storage::{Budget, Selection};
 
 use super::{Amount, BlockRange, ROW_BYTES, Sums, UsageQuestion};
-use crate::read::stored::StaleList;
-use crate::read::{QuerySlot, ReadError};
+use crate::read::context::{QuerySlot, ReadError};
+use crate::read::sources::stored::StaleList;
 
 /// Blocks of the bucket that are read side by side.
 const READS_MAX: usize = 4;

@@ -19,9 +19,12 @@ use storage::{PackedSeries, Selection};
 use ulid::Ulid;
 
 use crate::config::QueryConfig;
+use crate::read::context::{
+    Admission, BucketReader, BucketShare, Completeness, Notice, ReadError, ReadView, TenantScope,
+    Views,
+};
+use crate::read::evaluation::{Querier, QueryParts};
 use crate::read::fakes::{FakeRemotes, FakeReplica, sources};
-use crate::read::sources::{BucketReader, BucketShare, Completeness, ReadView, Views};
-use crate::read::{Admission, Notice, Querier, QueryParts, ReadError, TenantScope};
 use crate::tenants::label_policy::{Allowed, LabelPolicy};
 use crate::tracking::Question;
 

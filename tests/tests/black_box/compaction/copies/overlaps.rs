@@ -126,7 +126,7 @@ fn parts_and_ha_pairs_of_others_stay_whole_when_they_are_owned() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/downsampled/tests/copies.rs"]
+#[ignore = "covered by node/src/read/decode/downsampled/tests/copies.rs"]
 fn downsampled_copies_are_joined_and_lost_raw_blocks_are_missed() {
     let cluster = plan(1).flag("--tsdb.retention=1d").start();
     let node = &cluster.nodes[0];

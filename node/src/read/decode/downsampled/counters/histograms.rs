@@ -14,7 +14,7 @@ use proto::leveled;
 use query::Columns;
 
 use super::{Source, increase, is_long};
-use crate::read::sources::TimeRange;
+use crate::read::context::TimeRange;
 
 /// Relative rounding error of a window's mean, at most.
 const ROUNDING: f64 = 1e-9;
@@ -126,7 +126,7 @@ impl Source {
     ///
     /// Without a reset, a window's mean is at least the counter of the window before it. A reset
     /// shows in the mean of its own window or of the next one, unless the counter was still small.
-    pub(in crate::read::downsampled) fn find_hidden_reset(
+    pub(in crate::read::decode::downsampled) fn find_hidden_reset(
         &mut self,
         counter: &Columns,
         sums: &Columns,

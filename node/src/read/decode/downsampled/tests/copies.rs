@@ -6,7 +6,7 @@ use proptest::collection::{btree_set, vec};
 use proptest::sample::select;
 
 use super::*;
-use crate::read::samples::read_replicas;
+use crate::read::decode::samples::read_replicas;
 
 const MINUTE_MS: i64 = 60_000;
 

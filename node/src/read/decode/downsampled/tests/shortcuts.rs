@@ -6,9 +6,9 @@ use proptest::sample::select;
 use proto::STALE_NAN_BITS;
 
 use super::*;
-use crate::read::ha_pairs::ends::Copies;
-use crate::read::samples::{read_each, read_replicas};
-use crate::read::shortcuts::without_runs;
+use crate::read::decode::ha_pairs::ends::Copies;
+use crate::read::decode::samples::{read_each, read_replicas};
+use crate::read::decode::shortcuts::without_runs;
 
 /// Calm scrapes, and between them late ones, failed ones, outages and resets.
 fn scrapes() -> impl Strategy<Value = Samples> {

@@ -9,9 +9,9 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::*;
-use crate::read::ha_pairs::{follow_one, with_ends};
-use crate::read::samples::Wanted;
-use crate::read::sources::TimeRange;
+use crate::read::context::TimeRange;
+use crate::read::decode::ha_pairs::{follow_one, with_ends};
+use crate::read::decode::samples::Wanted;
 
 const END_S: i64 = 900;
 

@@ -1,0 +1,121 @@
+//! What all parts of a read share: the reader's request, its slot and memory, the traits of the
+//! sources, and the notices about its result.
+
+pub mod admission;
+pub(crate) mod calls;
+pub(crate) mod costs;
+mod error;
+pub(crate) mod label_rules;
+pub(crate) mod notices;
+pub(crate) mod replica_labels;
+mod request;
+mod results;
+pub mod scope;
+pub(crate) mod shards;
+mod slot;
+mod source_traits;
+mod tenants;
+
+use std::sync::Arc;
+
+use proto::Matcher;
+use storage::Selection;
+use tokio::time::Instant;
+
+pub use admission::Admission;
+pub use error::ReadError;
+pub(crate) use label_rules::LabelRules;
+pub(crate) use notices::Notice;
+pub(crate) use request::{Across, PartialResponse, Reach, ReaderRequest, Staged};
+pub(crate) use results::{Fetched, PageSink, held_bytes, invalid_page};
+pub use results::{Found, Selectors};
+pub use scope::TenantScope;
+pub use slot::{MERGED_AT_ONCE_MAX, QuerySlot};
+pub use source_traits::*;
+pub(crate) use storage::Budget;
+
+/// One query, or one of its pieces. Pieces share the request, and each has its own slot.
+#[derive(Clone)]
+pub(crate) struct ReadContext {
+    pub request: Arc<ReaderRequest>,
+    pub sources: Sources,
+    pub slot: Arc<QuerySlot>,
+    pub deadline: Instant,
+}
+
+impl ReadContext {
+    /// The selection for a selector, limited to the reader's tenants and memory.
+    pub(crate) fn selection(&self, matchers: &[Matcher], times: TimeRange) -> Selection {
+        let (tenants, matchers) = self.split(matchers);
+        Selection {
+            tenants,
+            matchers,
+            start_ms: times.start_ms,
+            end_ms: times.end_ms,
+            budget: Some(self.slot.budget.clone()),
+            ..Selection::default()
+        }
+    }
+
+    /// The selections of a lookup. Without selectors, it is about all series.
+    pub(crate) fn selections(&self, selectors: &Selectors, times: TimeRange) -> Vec<Selection> {
+        if selectors.is_empty() {
+            return vec![self.selection(&[], times)];
+        }
+        selectors.iter().map(|matchers| self.selection(matchers, times)).collect()
+    }
+
+    /// Runs a computation that may take long on the pool, under the tenant's CPU limit.
+    pub(crate) async fn compute<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let blocking = self.sources.local.blocking();
+        let computed = self.slot.run(&blocking, work).await;
+        computed.ok_or_else(|| ReadError::Damaged("a merge ended without an answer".to_owned()))
+    }
+
+    /// The deadline for one source. If that hangs, there is still time to respond without it.
+    pub(crate) fn half_of_the_time(&self) -> Instant {
+        let now = Instant::now();
+        now + self.deadline.saturating_duration_since(now) / 2
+    }
+
+    /// Returns these notices of missing data, or fails if the reader accepts no partial response.
+    /// `is_lost` says that no later read will find the data either.
+    pub(crate) fn accept_missing(
+        &self,
+        notices: impl IntoIterator<Item = Notice>,
+        is_lost: bool,
+    ) -> Result<Vec<Notice>, ReadError> {
+        let notices = Vec::from_iter(notices);
+        let is_accepted = match self.request.partial {
+            PartialResponse::Accepted => true,
+            PartialResponse::OnlyLosses => is_lost,
+            PartialResponse::Refused => false,
+        };
+        if is_accepted || notices.is_empty() {
+            return Ok(notices);
+        }
+        let texts = Vec::from_iter(notices.iter().map(Notice::to_string));
+        Err(ReadError::Unavailable(texts.join("; ")))
+    }
+
+    /// Keeps the notices of a read for the end of the query, and returns the read's own warnings.
+    pub(crate) fn report(&self, notices: Vec<Notice>) -> Vec<String> {
+        let own = notices
+            .iter()
+            .filter(|it| it.is_missing_data() || matches!(it, Notice::EndpointLeftOut { .. }));
+        let warnings = own.map(Notice::to_string).collect();
+        self.slot.note(notices);
+        warnings
+    }
+
+    /// For reads that cannot apply an access policy. The HTTP guard refuses such users too.
+    pub(crate) fn check_unrestricted(&self) -> Result<(), ReadError> {
+        match self.request.policy {
+            Some(_) => Err(ReadError::Limit("this cannot be restricted by label".to_owned())),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,15 @@
+//! Admits readers, and evaluates PromQL for queries and rules: whole, in pieces, or on several nodes.
+
+pub(crate) mod distributed;
+pub(crate) mod late;
+pub(crate) mod past;
+mod querier;
+pub mod queryable;
+pub(crate) mod rule_queries;
+mod running;
+mod screening;
+mod switches;
+mod workspace;
+
+pub use querier::{Querier, QueryOptions, QueryParts};
+pub use running::{QuerierError, RunningQuery};

@@ -1,0 +1,11 @@
+//! The readers that evaluate no PromQL: labels, metadata, exemplars, exports and statistics.
+
+pub mod cardinality;
+mod exemplars;
+pub mod export;
+pub(crate) mod label_sets;
+pub mod names;
+pub(crate) mod twins;
+mod usage;
+
+pub use exemplars::{SeriesExemplars, selectors_of};

@@ -1,0 +1,203 @@
+//! The read pipeline. Every reader gets its series and labels from here.
+//!
+//! To add a **reader**, give it a variant of `ReaderKind`, admit it with `Querier::admit`, and call
+//! [`Pipeline::series`] or [`Pipeline::strings`], as `lookups/exemplars.rs` does. To add a
+//! **notice**, give it a variant and a row in `context/notices.rs`, and return it from the stage
+//! that detects it. `tests/table.rs` then does not compile until it has the new column or row.
+
+mod evidence;
+
+use std::collections::BTreeSet;
+use std::mem::take;
+use std::sync::Arc;
+
+use query::{Dictionary, Interner};
+use storage::packed::PackedGroup;
+use storage::{PackedSeries, Selection};
+
+use super::context::replica_labels::not_deduplicated;
+use super::context::{
+    Fetched, Found, LabelRules, MERGED_AT_ONCE_MAX, Notice, PartialResponse, QuerySlot,
+    ReadContext, ReadError,
+};
+use super::fetch::Stage;
+use super::fetch::deletions::WithoutDeleted;
+use super::fetch::endpoints::WithEndpoints;
+use super::fetch::labels::ShownLabels;
+use super::fetch::pairs::HaPairs;
+use super::fetch::replicas::Replicas;
+use super::merge::{Merged, merge};
+use super::sources::endpoints::Reachable;
+
+// These reads return no samples, so they need only some of the stages.
+pub(crate) use super::fetch::labels::stored_selections;
+pub(crate) use super::fetch::replicas::asking::notices_of_state;
+pub(crate) use super::fetch::replicas::heads::read_heads;
+pub(crate) use super::fetch::replicas::locating::{Located, Locations, locate};
+pub(crate) use super::fetch::replicas::metadata::read_metadata;
+
+/// One reader's access to the data.
+#[derive(Clone)]
+pub(crate) struct Pipeline {
+    pub context: ReadContext,
+    pub endpoints: Option<Arc<Reachable>>,
+}
+
+impl Pipeline {
+    /// Results pass the stages from top to bottom, and selections from bottom to top.
+    fn stages(&self) -> impl Stage {
+        // Reads enough nodes, and the bucket. Notices: `Incomplete`, `NotRestored`.
+        let stage = Replicas;
+        // Hides what is deleted, replaced by a correction, or past its retention.
+        let stage = WithoutDeleted(stage);
+        // Adds the series of sidecars and other clusters.
+        let stage = WithEndpoints { stores: self.endpoints(), inner: stage };
+        // Applies the access policy, and translates matchers on labels that are not stored.
+        let stage = ShownLabels(stage);
+        // Reads more samples where an HA pair needs them. Notice: `Switching`.
+        HaPairs(stage)
+    }
+
+    /// The series of all selections, each once and with the labels that `rules` give it. Their
+    /// samples are decoded later, when the reader calls [`Merged::read`].
+    pub(crate) async fn series(
+        &self,
+        selections: &[Selection],
+        rules: &LabelRules,
+        ends: PairEnds,
+        dictionary: &Dictionary,
+    ) -> Result<MergedRead, ReadError> {
+        // 1. Fetch all copies of the series.
+        let Fetched { parts, notices } =
+            self.stages().series_of_all(&self.context, selections).await?;
+        let warnings = self.context.report(notices);
+        if let Some(sharded) = &self.context.slot.sharded {
+            sharded.check_labels(&parts, rules)?;
+        }
+        let mut sample_notices = not_deduplicated(&parts, rules);
+        sample_notices.extend(selections.first().and_then(|it| resolution_notice(&parts, it)));
+        // 2. Group the copies by their shown labels.
+        let mut merged = self.merge(parts, rules, dictionary, |merged, _| Ok(merged)).await?;
+        // 3. Find out when the series of HA pairs end.
+        if let Some(first) = selections.first().filter(|_| ends != PairEnds::Unneeded) {
+            merged = self.with_pair_ends(merged, first, rules, ends, dictionary).await?;
+        }
+        Ok(MergedRead { merged, warnings, sample_notices })
+    }
+
+    /// The same for selections without chunks. `encode` gets the series, their labels and the
+    /// warnings on the thread that has merged them.
+    pub(crate) async fn label_sets<T: Send + 'static>(
+        &self,
+        selections: &[Selection],
+        encode: impl FnOnce(Merged, Interner, Vec<String>) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let Fetched { parts, notices } =
+            self.stages().series_of_all(&self.context, selections).await?;
+        let warnings = self.context.report(notices);
+        let rules = &self.context.request.labels;
+        let names = Dictionary::new();
+        self.merge(parts, rules, &names, |merged, names| encode(merged, take(names), warnings))
+            .await
+    }
+
+    /// The values of a label in the series of all selections, or their label names if `name` is "".
+    pub(crate) async fn strings(
+        &self,
+        name: &str,
+        selections: &[Selection],
+    ) -> Result<Found<BTreeSet<String>>, ReadError> {
+        let Fetched { mut parts, notices } =
+            self.stages().strings_of_all(&self.context, name, selections).await?;
+        let warnings = self.context.report(notices).into_iter().collect();
+        parts.retain(|part| !part.is_empty());
+        // A single part is only counted.
+        let at_once = MERGED_AT_ONCE_MAX * if parts.len() == 1 { 16 } else { 1 };
+        let slot = self.context.slot.clone();
+        let items = match parts.iter().map(BTreeSet::len).sum::<usize>() <= at_once {
+            true => union(parts, &slot)?,
+            false => self.context.compute(move || union(parts, &slot)).await??,
+        };
+        Ok(Found { items, warnings })
+    }
+
+    /// Endpoints know no shards, so a read of some shards leaves them out.
+    pub(crate) fn endpoints(&self) -> Option<&Reachable> {
+        self.endpoints.as_deref().filter(|_| self.context.slot.sharded.is_none())
+    }
+
+    /// The pipeline for a piece of the query, which has a slot of its own.
+    pub(crate) fn part(&self, slot: QuerySlot) -> Pipeline {
+        let context = ReadContext { slot: slot.into(), ..self.context.clone() };
+        Pipeline { context, endpoints: self.endpoints.clone() }
+    }
+
+    /// Makes its reads fail if data is missing.
+    pub(crate) fn strict(mut self) -> Pipeline {
+        Arc::make_mut(&mut self.context.request).partial = PartialResponse::Refused;
+        self
+    }
+
+    async fn merge<T: Send + 'static>(
+        &self,
+        parts: Vec<PackedSeries>,
+        rules: &LabelRules,
+        dictionary: &Dictionary,
+        then: impl FnOnce(Merged, &mut Interner) -> Result<T, ReadError> + Send + 'static,
+    ) -> Result<T, ReadError> {
+        let workers = self.context.sources.workers();
+        let slot = self.context.slot.clone();
+        // Another selector of the query may hold the dictionary during a large merge.
+        if slot.may_compute_inline(parts.iter().map(PackedSeries::len).sum())
+            && let Some(mut names) = dictionary.try_lock()
+        {
+            return then(merge(parts, rules, &mut names, workers, &slot)?, &mut names);
+        }
+        let rules = rules.clone();
+        let dictionary = dictionary.clone();
+        let merged = self.context.compute(move || {
+            let names = &mut dictionary.lock();
+            then(merge(parts, &rules, names, workers, &slot)?, names)
+        });
+        merged.await?
+    }
+}
+
+/// How a read finds out when a series of an HA pair ends, if only one server has marked it stale.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PairEnds {
+    /// The reader ignores stale markers, as a range selector does.
+    Unneeded,
+    /// From the selected series alone. An export does so, because it must be cheap (ADR 0053).
+    FromSelected,
+    /// Where those leave it open, also from further reads of `up` and of the series' successors.
+    WithFurtherReads,
+}
+
+/// The result of [`Pipeline::series`].
+pub(crate) struct MergedRead {
+    pub merged: Merged,
+    /// Why data is missing. The slot has these and the other notices of the stages.
+    pub warnings: Vec<String>,
+    /// These hold only once samples are read, so the reader passes them to the slot then.
+    pub sample_notices: Vec<Notice>,
+}
+
+/// Says that some series are downsampled. This goes by the chunks and not by their values, because
+/// a result also changes if a window has its value outside the range.
+fn resolution_notice(parts: &[PackedSeries], selection: &Selection) -> Option<Notice> {
+    let allowed_ms = selection.resolution_max_ms;
+    let groups = parts.iter().flat_map(PackedSeries::groups);
+    match groups.map(PackedGroup::resolution_ms).max()? {
+        0 => None,
+        found_ms if found_ms > allowed_ms => Some(Notice::Coarser { found_ms, allowed_ms }),
+        _ => Some(Notice::Downsampled),
+    }
+}
+
+fn union(parts: Vec<BTreeSet<String>>, slot: &QuerySlot) -> Result<BTreeSet<String>, ReadError> {
+    let mut all = BTreeSet::new();
+    parts.into_iter().for_each(|mut part| all.append(&mut part));
+    slot.budget.take(all.iter().map(|text| (text.len() + size_of::<String>()) as u64).sum())?;
+    Ok(all)
+}
