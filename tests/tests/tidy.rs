@@ -15,6 +15,8 @@ mod dependencies;
 mod flags;
 #[path = "tidy/operator.rs"]
 mod operator;
+#[path = "tidy/reads.rs"]
+mod reads;
 #[path = "tidy/routes.rs"]
 mod routes;
 

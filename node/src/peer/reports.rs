@@ -23,7 +23,7 @@ use ulid::Ulid;
 use super::client::{client_of, reads_client_of};
 use crate::metrics::Metrics;
 use crate::read::TenantScope;
-use crate::read::sources::usage::Meter;
+use crate::read::sources::usage::BlockMeter;
 use crate::tracking::{Question, Report};
 
 /// Time limit for the report of a peer.
@@ -37,7 +37,7 @@ pub(crate) struct Reporter {
     pub cluster: Cluster,
     pub head: Arc<Head>,
     pub local: Arc<LocalBlocks>,
-    pub meter: Arc<Meter>,
+    pub meter: Arc<BlockMeter>,
     /// The local blocks that wait for their upload; `None` without a bucket.
     pub waiting: Box<dyn Fn() -> Option<Vec<Ulid>> + Send + Sync>,
     pub groups: GroupsOf,

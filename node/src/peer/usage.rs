@@ -8,7 +8,7 @@ use proto::rpc::{InspectRequest, InspectResponse};
 
 use super::client::reads_client_of;
 use super::reports::Reporter;
-use crate::read::sources::usage::{Sums, UsageQuestion};
+use crate::read::sources::usage::{UsageQuestion, UsageSums};
 use crate::read::{Admission, QuerySlot, ReadError, TenantScope};
 
 impl Reporter {
@@ -19,13 +19,13 @@ impl Reporter {
         question: UsageQuestion,
         slot: &Arc<QuerySlot>,
         limit: Duration,
-    ) -> Result<Sums, ReadError> {
+    ) -> Result<UsageSums, ReadError> {
         let asked = Bytes::from(serde_json::to_vec(&question).expect("it has no map"));
         let own = self.meter.clone().measure(self.meter.bucket.clone(), question, slot.clone());
         if self.meter.bucket.is_some() {
             return own.await;
         }
-        let none = async { Some(encoded(&Sums::default())) };
+        let none = async { Some(encoded(&UsageSums::default())) };
         let others =
             self.gather_within(limit, scope, none, reads_client_of, |mut client, scope| {
                 let request = InspectRequest { scope: Some(scope), question: asked.clone() };
@@ -62,14 +62,14 @@ impl Reporter {
         let slot = admission.enter(&scope.payer(), cpu, question.bytes_max, Vec::new()).await;
         let slot = Arc::new(slot);
         let sums = self.meter.clone().measure(None, question, slot.clone()).await;
-        let sums = sums.unwrap_or_else(|error| Sums {
+        let sums = sums.unwrap_or_else(|error| UsageSums {
             gaps: [format!("a node could not measure its blocks: {error}")].into(),
-            ..Sums::default()
+            ..UsageSums::default()
         });
         slot.run(&self.blocking, move || encoded(&sums)).await
     }
 }
 
-fn encoded(sums: &Sums) -> InspectResponse {
+fn encoded(sums: &UsageSums) -> InspectResponse {
     InspectResponse { report: serde_json::to_vec(sums).expect("all keys are texts").into() }
 }

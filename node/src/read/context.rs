@@ -26,7 +26,7 @@ pub use admission::Admission;
 pub use error::ReadError;
 pub(crate) use label_rules::LabelRules;
 pub(crate) use notices::Notice;
-pub(crate) use request::{Across, PartialResponse, Reach, ReaderRequest, Staged};
+pub(crate) use request::{Across, EndpointReach, PartialResponse, ReaderRequest, Staged};
 pub(crate) use results::{Fetched, PageSink, held_bytes, invalid_page};
 pub use results::{Found, Selectors};
 pub use scope::TenantScope;

@@ -9,7 +9,7 @@ use proto::Labels;
 use query::{Dictionary, Memory, Queryable, SelectRequest, SeriesSet, SourceError};
 use tokio::time::Instant;
 
-use super::context::notices::Reader;
+use super::context::notices::ReaderKind;
 use super::context::{
     Found, LabelRules, PartialResponse, QuerySlot, ReadContext, ReadError, ReaderRequest,
     Selectors, Sources, TenantScope, TimeRange,
@@ -114,7 +114,7 @@ impl Queryable for Fanout {
         let pipeline = self.pipeline();
         let rules = &pipeline.context.request.labels;
         let (mut set, notices) = select_noting(&pipeline, rules, request, dictionary).await?;
-        notices.write(Reader::Query, &mut set.warnings, &mut set.infos);
+        notices.write(ReaderKind::Query, &mut set.warnings, &mut set.infos);
         Ok(set)
     }
 

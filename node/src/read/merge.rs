@@ -18,25 +18,25 @@ use query::{Aggregate, Columns, Interner, PairId, Workers};
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
-use self::placing::{ITEM_SERIES, Placed, Placing, export, hash_of};
+use self::placing::{ITEM_SERIES, PlacedLabels, Placing, export, hash_of};
 use crate::read::context::LabelRules;
 use crate::read::context::{QuerySlot, ReadError};
-use crate::read::decode::downsampled::{Downsampled, Reading};
+use crate::read::decode::downsampled::{Downsampled, ReadPurpose};
 use crate::read::decode::ha_pairs::ends::UNLABELED;
 use crate::read::decode::ha_pairs::ranges::read_by_range;
-use crate::read::decode::samples::{Replica, Wanted, read_replicas, read_wanted};
+use crate::read::decode::samples::{Replica, SampleSpec, read_replicas, read_wanted};
 
 /// Memory of a merged series without labels and samples, and of a row in a result.
 const SERIES_BYTES: usize = 192;
 
 /// The series of an answer, each once, in the order in which the sources gave them.
 #[derive(Default)]
-pub struct Merged {
+pub struct MergedSeries {
     slot: Arc<QuerySlot>,
     parts: Vec<PackedSeries>,
     /// Labels of all series as pairs of the query's dictionary, sorted by name within a series.
     pairs: Vec<PairId>,
-    series: Vec<Series>,
+    series: Vec<SeriesEntry>,
     /// Additional copies, grouped by series.
     further: Vec<Copy>,
     /// The label of deltas, if any series has it.
@@ -44,14 +44,14 @@ pub struct Merged {
     /// The hash of each set of dropped labels, by its rank.
     servers: Vec<u64>,
     /// Set if the series of HA pairs were compared.
-    pub survey: Option<pairs::Survey>,
+    pub survey: Option<pairs::PairSurvey>,
 }
 
-struct Series {
-    /// End of its labels in [`Merged::pairs`].
+struct SeriesEntry {
+    /// End of its labels in [`MergedSeries::pairs`].
     pairs_end: usize,
     first: Copy,
-    /// Its additional copies in [`Merged::further`].
+    /// Its additional copies in [`MergedSeries::further`].
     further: Range<u32>,
 }
 
@@ -65,17 +65,17 @@ struct Copy {
     index: u32,
 }
 
-impl Merged {
+impl MergedSeries {
     /// Empty, with room for all series of these parts. Assumes that the series of a group have as
     /// many labels as its first one, and get `added` more.
-    fn with_room(parts: &[PackedSeries], added: usize) -> Merged {
+    fn with_room(parts: &[PackedSeries], added: usize) -> MergedSeries {
         let groups = parts.iter().flat_map(PackedSeries::groups).filter(|group| !group.is_empty());
         let pairs = groups.map(|group| group.len() * (group.numbers(0).len() + added)).sum();
         let series = parts.iter().map(PackedSeries::len).sum();
-        Merged {
+        MergedSeries {
             pairs: Vec::with_capacity(pairs),
             series: Vec::with_capacity(series),
-            ..Merged::default()
+            ..MergedSeries::default()
         }
     }
 
@@ -97,18 +97,18 @@ impl Merged {
     pub fn read(
         &self,
         index: usize,
-        wanted: &Wanted,
+        wanted: &SampleSpec,
         columns: &mut Columns,
     ) -> Result<(), ReadError> {
-        self.read_for(index, wanted, Reading::Range, columns)
+        self.read_for(index, wanted, ReadPurpose::Range, columns)
     }
 
     /// The same for any kind of selector.
     pub(super) fn read_for(
         &self,
         index: usize,
-        wanted: &Wanted,
-        reading: Reading,
+        wanted: &SampleSpec,
+        reading: ReadPurpose,
         columns: &mut Columns,
     ) -> Result<(), ReadError> {
         let series = &self.series[index];
@@ -129,14 +129,14 @@ impl Merged {
     pub(super) fn read_ranges(
         &self,
         index: usize,
-        wanted: &Wanted,
+        wanted: &SampleSpec,
         ranges: &Ranges,
         columns: &mut Columns,
     ) -> Result<Vec<Substitute>, ReadError> {
         if self.has_several_servers(index) && self.is_comparable(index) {
             return read_by_range(self.replicas(index), wanted, ranges, &self.slot, columns);
         }
-        let reading = if ranges.interpolates { Reading::Rate } else { Reading::Range };
+        let reading = if ranges.interpolates { ReadPurpose::Rate } else { ReadPurpose::Range };
         self.read_for(index, wanted, reading, columns).map(|()| Vec::new())
     }
 
@@ -183,7 +183,7 @@ impl Merged {
     }
 
     fn copies(&self, index: usize) -> impl Iterator<Item = Copy> {
-        let Series { first, further, .. } = &self.series[index];
+        let SeriesEntry { first, further, .. } = &self.series[index];
         let further = &self.further[further.start as usize..further.end as usize];
         std::iter::once(first).chain(further).copied()
     }
@@ -200,8 +200,8 @@ impl Merged {
     pub fn bytes(&self, series: Range<usize>) -> usize {
         let mut bytes = 0;
         for index in series {
-            bytes += size_of_val(self.pairs(index)) + size_of::<Series>();
-            let Series { first, further, .. } = &self.series[index];
+            bytes += size_of_val(self.pairs(index)) + size_of::<SeriesEntry>();
+            let SeriesEntry { first, further, .. } = &self.series[index];
             let further = &self.further[further.start as usize..further.end as usize];
             for copy in further.iter().chain([first]) {
                 bytes += size_of_val(copy) + self.group(*copy).chunk_bytes(copy.index as usize);
@@ -234,7 +234,7 @@ pub fn merge(
     names: &mut Interner,
     workers: Workers,
     slot: &Arc<QuerySlot>,
-) -> Result<Merged, ReadError> {
+) -> Result<MergedSeries, ReadError> {
     slot.check()?;
     slot.budget.take(bytes_expected(&parts))?;
     let series: usize = parts.iter().map(PackedSeries::len).sum();
@@ -242,8 +242,8 @@ pub fn merge(
     // This thread's share of the work is the larger one, so more helpers would only wait.
     let workers = Workers { count: workers.count.min(3), ..workers };
     let placing = Placing::of(&parts, rules, names);
-    let mut merge = Merge {
-        merged: Merged::with_room(&parts, 1 + rules.external_labels.len()),
+    let mut merge = Merger {
+        merged: MergedSeries::with_room(&parts, 1 + rules.external_labels.len()),
         by_pairs: HashTable::with_capacity(series),
         further: Vec::new(),
         dropped: BTreeMap::from([(Vec::new(), 0)]),
@@ -255,7 +255,7 @@ pub fn merge(
         slot.check()
     })?;
     slot.note(merge.split_series(&parts, rules, names));
-    let Merge { mut merged, further, dropped, .. } = merge;
+    let Merger { mut merged, further, dropped, .. } = merge;
     let (ranks, servers) = ranks(&dropped, names);
     merged.servers = servers;
     merged.put_further(further, &ranks);
@@ -266,8 +266,8 @@ pub fn merge(
     Ok(merged)
 }
 
-struct Merge {
-    merged: Merged,
+struct Merger {
+    merged: MergedSeries,
     /// Numbers of the series by their labels.
     by_pairs: HashTable<u32>,
     /// Additional copies, each with the number of its series.
@@ -278,17 +278,17 @@ struct Merge {
     has_sent_tenants: bool,
 }
 
-impl Merge {
+impl Merger {
     /// The series have lost the `hidden` labels already.
     fn add(
         &mut self,
-        placed: Placed,
+        placed: PlacedLabels,
         hidden: &[(String, String)],
         rules: &LabelRules,
         names: &mut Interner,
     ) {
         let hidden = Vec::from_iter(hidden.iter().map(|(name, value)| names.intern(name, value)));
-        let Placed { part, group, first, pairs, series, dropped, sent_tenants } = placed;
+        let PlacedLabels { part, group, first, pairs, series, dropped, sent_tenants } = placed;
         self.has_sent_tenants |= !sent_tenants.is_empty();
         let mut start = 0;
         let mut dropped = dropped.into_iter().peekable();
@@ -339,13 +339,13 @@ impl Merge {
         let number = merged.series.len() as u32;
         merged.pairs.extend_from_slice(pairs);
         let pairs_end = merged.pairs.len();
-        merged.series.push(Series { pairs_end, first: copy, further: 0..0 });
+        merged.series.push(SeriesEntry { pairs_end, first: copy, further: 0..0 });
         self.by_pairs
             .insert_unique(hash, number, |number: &u32| hash_of(merged.pairs(*number as usize)));
     }
 }
 
-impl Merged {
+impl MergedSeries {
     /// Adds the additional copies, those of each series in order of the labels that they lost.
     fn put_further(&mut self, mut further: Vec<(u32, Copy)>, ranks: &[u32]) {
         if ranks.len() > 1 {
@@ -372,7 +372,7 @@ impl Merged {
             self.further[*end as usize] = copy;
             *end += 1;
         }
-        for Series { further, .. } in &self.series {
+        for SeriesEntry { further, .. } in &self.series {
             self.further[further.start as usize..further.end as usize].sort_unstable();
         }
     }

@@ -25,8 +25,8 @@ use super::fetch::deletions::WithoutDeleted;
 use super::fetch::endpoints::WithEndpoints;
 use super::fetch::labels::ShownLabels;
 use super::fetch::pairs::HaPairs;
-use super::fetch::replicas::Replicas;
-use super::merge::{Merged, merge};
+use super::fetch::replicas::FromReplicas;
+use super::merge::{MergedSeries, merge};
 use super::sources::endpoints::Reachable;
 
 // These reads return no samples, so they need only some of the stages.
@@ -47,7 +47,7 @@ impl Pipeline {
     /// Results pass the stages from top to bottom, and selections from bottom to top.
     fn stages(&self) -> impl Stage {
         // Reads enough nodes, and the bucket. Notices: `Incomplete`, `NotRestored`.
-        let stage = Replicas;
+        let stage = FromReplicas;
         // Hides what is deleted, replaced by a correction, or past its retention.
         let stage = WithoutDeleted(stage);
         // Adds the series of sidecars and other clusters.
@@ -59,7 +59,7 @@ impl Pipeline {
     }
 
     /// The series of all selections, each once and with the labels that `rules` give it. Their
-    /// samples are decoded later, when the reader calls [`Merged::read`].
+    /// samples are decoded later, when the reader calls [`MergedSeries::read`].
     pub(crate) async fn series(
         &self,
         selections: &[Selection],
@@ -90,7 +90,9 @@ impl Pipeline {
     pub(crate) async fn label_sets<T: Send + 'static>(
         &self,
         selections: &[Selection],
-        encode: impl FnOnce(Merged, Interner, Vec<String>) -> Result<T, ReadError> + Send + 'static,
+        encode: impl FnOnce(MergedSeries, Interner, Vec<String>) -> Result<T, ReadError>
+        + Send
+        + 'static,
     ) -> Result<T, ReadError> {
         let Fetched { parts, notices } =
             self.stages().series_of_all(&self.context, selections).await?;
@@ -143,7 +145,7 @@ impl Pipeline {
         parts: Vec<PackedSeries>,
         rules: &LabelRules,
         dictionary: &Dictionary,
-        then: impl FnOnce(Merged, &mut Interner) -> Result<T, ReadError> + Send + 'static,
+        then: impl FnOnce(MergedSeries, &mut Interner) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, ReadError> {
         let workers = self.context.sources.workers();
         let slot = self.context.slot.clone();
@@ -176,7 +178,7 @@ pub(crate) enum PairEnds {
 
 /// The result of [`Pipeline::series`].
 pub(crate) struct MergedRead {
-    pub merged: Merged,
+    pub merged: MergedSeries,
     /// Why data is missing. The slot has these and the other notices of the stages.
     pub warnings: Vec<String>,
     /// These hold only once samples are read, so the reader passes them to the slot then.

@@ -15,7 +15,7 @@ use super::context::{
     Admission, BucketReader, BucketShare, Completeness, LocalReplica, ReadError, TimeRange,
 };
 use super::fakes::{self, FakeReplica};
-use super::fetch::replicas::Replicas;
+use super::fetch::replicas::FromReplicas;
 use super::fetch::replicas::asking::DOWN_NODE_DEADLINE;
 use super::fetch::{SeriesResult, Stage};
 use super::sources::wire::pack;
@@ -30,7 +30,7 @@ fn times(start_ms: i64, end_ms: i64) -> TimeRange {
 /// Reads all series through the innermost stage alone.
 async fn fetch(fanout: &Fanout, times: TimeRange) -> SeriesResult {
     let context = fanout.pipeline().context;
-    Replicas.series(&context, &context.selection(&[], times)).await
+    FromReplicas.series(&context, &context.selection(&[], times)).await
 }
 
 fn replica() -> Arc<dyn LocalReplica> {

@@ -382,8 +382,8 @@ impl Ruler {
 
     /// Whether queries here read all blocks that were in the bucket at this cluster time.
     pub(crate) fn check_list(&self, listed_ms: i64) -> Result<(), Refusal> {
-        match self.querier.parts.sources.bucket.as_ref().map(|it| it.list_version().0) {
-            Some(own_ms) if own_ms > listed_ms || planted!("backfill-before-list") => Ok(()),
+        match self.querier.parts.sources.list_version() {
+            Some((own_ms, _)) if own_ms > listed_ms || planted!("backfill-before-list") => Ok(()),
             Some(_) => Err(Refusal::Unavailable("the bucket is being listed".to_owned())),
             None => Err(Refusal::Conflict("this node has no bucket".to_owned())),
         }

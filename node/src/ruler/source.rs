@@ -19,10 +19,10 @@ use super::missed::{Missed, Watch};
 use super::schedule::Patience;
 use super::waits::Wait;
 use crate::config::millis;
-use crate::read::Reach;
+use crate::read::EndpointReach;
 use crate::read::late::{DueTimes, Late, Punctuality};
-use crate::read::rule_queries::{Batch, Reply};
-use crate::read::sources::losses::{Loss, loss_of};
+use crate::read::rule_queries::{RuleBatch, RuleReply};
+use crate::read::sources::losses::{LossKind, loss_of};
 use crate::read::{Across, Budget, Notice, QuerierError, QueryOptions, ReadError, TenantScope};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::label_policy::LabelPolicy;
@@ -127,7 +127,7 @@ impl Met {
 }
 
 type Encode<T> = fn(QueryResult, &Budget) -> Result<T, String>;
-type Encoded<T> = Reply<Result<T, String>>;
+type Encoded<T> = RuleReply<Result<T, String>>;
 
 pub(super) struct TenantSource<'a> {
     pub ruler: &'a Ruler,
@@ -205,7 +205,8 @@ impl<'a> TenantSource<'a> {
 
     /// For the queries of its rules.
     pub(super) fn options(&self) -> QueryOptions {
-        let mut options = QueryOptions { reach: Reach::OneOfEachPair, ..self.own_options() };
+        let mut options =
+            QueryOptions { reach: EndpointReach::OneOfEachPair, ..self.own_options() };
         if let Ok(Some((scope, policy))) = &self.sources {
             options.across = Some(Across::Sources(scope.clone()));
             options.policy = Some(policy.clone());
@@ -219,7 +220,7 @@ impl<'a> TenantSource<'a> {
         let partial_response = matches!(self.patience, Patience::Partial | Patience::WithoutBucket);
         let across = self.definition.has_sources().then_some(Across::Results);
         let options = self.ruler.querier.options(scope);
-        QueryOptions { partial_response, reach: Reach::Nowhere, across, ..options }
+        QueryOptions { partial_response, reach: EndpointReach::Nowhere, across, ..options }
     }
 
     /// `Err` if a query has met an obstacle since the last call.
@@ -302,7 +303,7 @@ impl<'a> TenantSource<'a> {
                 options.timeout = Duration::from_millis(limit_ms.unsigned_abs());
             }
             let mut replies = self.run_batch(queries, time_ms, options, answer_of).await;
-            if let Some(Reply { found: Err(error @ QuerierError::Timeout(_)), .. }) =
+            if let Some(RuleReply { found: Err(error @ QuerierError::Timeout(_)), .. }) =
                 replies.last_mut()
                 && is_limited
             {
@@ -349,7 +350,7 @@ impl<'a> TenantSource<'a> {
         let Definition { tenant, is_urgent, .. } = self.definition;
         let named = self.sources.iter().flatten().flat_map(|(scope, _)| scope.named());
         let loss = named.chain([tenant]).filter_map(|it| loss_of(&self.ruler.cluster, it)).min();
-        loss.is_some_and(|loss| *is_urgent || loss == Loss::Final)
+        loss.is_some_and(|loss| *is_urgent || loss == LossKind::Final)
     }
 
     async fn run_batch<T: Send + 'static>(
@@ -360,8 +361,8 @@ impl<'a> TenantSource<'a> {
         encode: Encode<T>,
     ) -> Vec<Encoded<T>> {
         // Only the group's reads of its own results reach no endpoints.
-        if let (Err(why), Reach::OneOfEachPair) = (&self.sources, options.reach) {
-            return vec![Reply::refused(QuerierError::Blocked(why.clone()))];
+        if let (Err(why), EndpointReach::OneOfEachPair) = (&self.sources, options.reach) {
+            return vec![RuleReply::refused(QuerierError::Blocked(why.clone()))];
         }
         let texts = queries.iter().map(|(text, _)| self.environment.query_for(text)).collect();
         let watched = queries.into_iter().map(|(_, watched)| watched).collect();
@@ -374,10 +375,11 @@ impl<'a> TenantSource<'a> {
             Ok(running) => {
                 let group = self.definition.key.name.clone();
                 let wait_ms = self.ruler.wait_ms(self.definition);
-                let batch = Batch { group, texts, watched, time_ms, wait_ms, own, parsed, encode };
+                let batch =
+                    RuleBatch { group, texts, watched, time_ms, wait_ms, own, parsed, encode };
                 running.evaluate_batch(batch).await
             }
-            Err(error) => vec![Reply::refused(error)],
+            Err(error) => vec![RuleReply::refused(error)],
         }
     }
 
@@ -397,8 +399,8 @@ impl<'a> TenantSource<'a> {
     }
 }
 
-fn only<T>(mut replies: Vec<Reply<T>>) -> Reply<T> {
-    replies.pop().unwrap_or_else(|| Reply::refused(QuerierError::Panicked))
+fn only<T>(mut replies: Vec<RuleReply<T>>) -> RuleReply<T> {
+    replies.pop().unwrap_or_else(|| RuleReply::refused(QuerierError::Panicked))
 }
 
 /// The first rules, up to one that may read what another of them writes.

@@ -12,11 +12,11 @@ use super::{Edges, Start};
 use crate::actors::Services;
 use crate::metrics::Metrics;
 use crate::peer::client::{client_of, reads_client_of};
-use crate::read::distributed::{Distributor, Evaluator, Outcomes};
+use crate::read::distributed::{Evaluator, LastOutcomes, PartSender};
 use crate::read::local::StorageReplica;
 use crate::read::peers::PeerReplicas;
 use crate::read::sources::labeled::LabeledReplica;
-use crate::read::sources::usage::Meter;
+use crate::read::sources::usage::BlockMeter;
 use crate::read::sources::views::QueryClock;
 use crate::read::sources::{BucketReader, ClusterViews, LocalReplica};
 use crate::read::stored::StoredBlocks;
@@ -51,10 +51,10 @@ impl Start {
         });
     }
 
-    pub(super) fn meter(&self, edges: &Edges) -> Meter {
+    pub(super) fn meter(&self, edges: &Edges) -> BlockMeter {
         let shipping = edges.blocks.shipping().cloned();
         let cluster = edges.cluster.clone();
-        Meter {
+        BlockMeter {
             cluster: cluster.clone(),
             local: edges.blocks.local().clone(),
             bucket: shipping.as_ref().map(|shipping| shipping.index().clone()),
@@ -103,13 +103,13 @@ impl Start {
         querier.omits_tenant_label = self.config.omits_tenant_label;
         if self.config.distributes_queries {
             let tables = Tables::default();
-            querier = querier.distributing(Distributor {
+            querier = querier.distributing(PartSender {
                 cluster: edges.cluster.clone(),
                 client: reads_client_of,
                 restarts: edges.restarts.clone(),
                 owners: Box::new(move |state, tenant| tables.owners(state, tenant)),
                 metrics: self.metrics.clone(),
-                outcomes: Outcomes::default(),
+                outcomes: LastOutcomes::default(),
             });
         }
         if self.config.splits_all_queries { querier.splitting_all() } else { querier }

@@ -19,7 +19,7 @@ use tonic::{Request, Response, Status};
 use super::StoreApi;
 use crate::read::sources::endpoints::VIA_LABEL;
 use crate::read::{
-    QuerierError, QueryOptions, QuerySlot, Reach, ReadError, RunningQuery, TenantScope,
+    EndpointReach, QuerierError, QueryOptions, QuerySlot, ReadError, RunningQuery, TenantScope,
 };
 use crate::server::access::Access;
 use crate::tenants::users::{Caller, Tenants};
@@ -87,8 +87,8 @@ impl StoreApi {
 
 /// Thanos Query may read the same stores itself, and would count their series twice: once with the
 /// tenant label and once without.
-pub(super) fn reach_of(is_for_granary: bool) -> Reach {
-    if is_for_granary { Reach::All } else { Reach::Nowhere }
+pub(super) fn reach_of(is_for_granary: bool) -> EndpointReach {
+    if is_for_granary { EndpointReach::All } else { EndpointReach::Nowhere }
 }
 
 /// Stock queriers always name a tenant, `default-tenant` if their client named none. So the name

@@ -20,7 +20,7 @@ use crate::read::cardinality::{Cardinality, Count};
 use crate::read::names::Found;
 use crate::read::sources::TimeRange;
 use crate::read::sources::endpoints::{CLUSTER_KEY, TENANT_LABEL_KEY, VIA_LABEL};
-use crate::read::{Budget, Reach, ReadError, SeriesExemplars, selectors_of};
+use crate::read::{Budget, EndpointReach, ReadError, SeriesExemplars, selectors_of};
 
 /// Metric families in one message.
 const MESSAGE_FAMILIES_MAX: usize = 1000;
@@ -67,7 +67,7 @@ impl pb::metadata_server::Metadata for StoreApi {
     ) -> Result<Response<Self::MetricMetadataStream>, Status> {
         use metric_metadata_response::Result::{Metadata, Warning};
         let mut options = self.options(&request, request.get_ref().partial_response_strategy)?;
-        options.reach = Reach::NoQueriers;
+        options.reach = EndpointReach::NoQueriers;
         let omission = self.omission(&request, &options.scope);
         let MetricMetadataRequest { metric, limit, .. } = request.into_inner();
         let running = self.querier.admit(options).await.map_err(failed)?;

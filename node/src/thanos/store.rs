@@ -23,7 +23,7 @@ use super::series::SeriesWriter;
 use crate::read::RunningQuery;
 use crate::read::export::ExportRequest;
 use crate::read::names::Found;
-use crate::read::notices::{Effect, Notice, Notices, Reader};
+use crate::read::notices::{Notice, NoticeEffect, Notices, ReaderKind};
 use crate::read::sources::TimeRange;
 use crate::read::sources::endpoints::VIA_LABEL;
 
@@ -69,8 +69,11 @@ impl Store for StoreApi {
         options.reach = reach_of(is_for_granary(&request.matchers));
         options.replica_labels = replica_labels(&request.without_replica_labels)?;
         options.resolution_max_ms = request.max_resolution_window.max(0);
-        let reader =
-            if options.partial_response { Reader::StoreApi } else { Reader::StrictStoreApi };
+        let reader = if options.partial_response {
+            ReaderKind::StoreApi
+        } else {
+            ReaderKind::StrictStoreApi
+        };
         let hides_tenant = options.replica_labels.contains(&self.querier.parts.tenant_label);
         let writer = SeriesWriter::of(&request);
         let is_for_granary = is_for_granary(&request.matchers);
@@ -93,10 +96,10 @@ impl Store for StoreApi {
             warnings.clear();
         }
         let notices = with_coarser(running.slot().notices(), coarser, is_for_granary);
-        if let Some(fatal) = notices.with(Effect::Fail, reader).next() {
+        if let Some(fatal) = notices.with(NoticeEffect::Fail, reader).next() {
             return Err(Status::aborted(fatal.to_string()));
         }
-        let notes = notices.with(Effect::Warn, reader).map(Notice::to_string);
+        let notes = notices.with(NoticeEffect::Warn, reader).map(Notice::to_string);
         // Warnings go first: a client with a limit may not read to the end.
         let results =
             warnings.iter().cloned().chain(notes).map(SeriesResult::Warning).chain(series);

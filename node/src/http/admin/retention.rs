@@ -14,7 +14,7 @@ use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 use crate::http::guard::caller_of;
 use crate::http::query_api::QueryApi;
-use crate::read::Reach;
+use crate::read::EndpointReach;
 use crate::read::sources::TimeRange;
 use crate::read::{Querier, TenantScope};
 use crate::tenants::users::Tenants;
@@ -64,7 +64,7 @@ pub(super) async fn idle_rules(request: &HttpRequest, edge: &AdminEdge) -> Vec<S
 async fn is_idle(querier: &Querier, tenant: &str, rule: &RetentionRule) -> Option<bool> {
     let mut options = querier.options(TenantScope::Only([TenantName::new(tenant).ok()?].into()));
     options.partial_response = false;
-    options.reach = Reach::Nowhere;
+    options.reach = EndpointReach::Nowhere;
     let end_ms = querier.parts.clock.now_ms();
     let times = TimeRange { start_ms: end_ms - RECENT_MS, end_ms };
     let running = querier.admit(options).await.ok()?;

@@ -19,7 +19,7 @@ use crate::blocks::permit::DeleteSeries;
 use crate::http::admin::AdminEdge;
 use crate::http::guard::caller_of;
 use crate::http::tenant::{may_choose_tenant, tenants_of};
-use crate::read::Reach;
+use crate::read::EndpointReach;
 use crate::read::TenantScope;
 use crate::read::sources::TimeRange;
 use crate::server::endpoints::DELETION_PATHS;
@@ -200,7 +200,7 @@ impl<'a> Call<'a> {
         let mut options = self.api.querier.options(TenantScope::Only([tenant.clone()].into()));
         options.replica_labels.clear();
         options.partial_response = true;
-        options.reach = Reach::OnlyWarn;
+        options.reach = EndpointReach::OnlyWarn;
         // A selector must delete the series that a query with it shows.
         let omits_label =
             !self.params.flag("tenant_label", !self.api.querier.omits_tenant_label)?;

@@ -24,7 +24,7 @@ use super::params::Params;
 use super::reply::ApiError;
 use crate::read::export::wire::{by_message, put_field_head, put_labels};
 use crate::read::export::{ChunkForm, Export, ExportRequest};
-use crate::read::notices::{Effect, Reader};
+use crate::read::notices::{NoticeEffect, ReaderKind};
 use crate::read::sources::TimeRange;
 use crate::read::{Budget, ReadError};
 
@@ -82,7 +82,8 @@ impl QueryApi {
             (body, coarser) = written.await?.items;
         }
         let slot = running.slot().clone();
-        if let Some(fatal) = slot.notices().with(Effect::Fail, Reader::RemoteRead).next() {
+        if let Some(fatal) = slot.notices().with(NoticeEffect::Fail, ReaderKind::RemoteRead).next()
+        {
             return Err(ApiError::execution(fatal.to_string()));
         }
         let headers = match read.response_type {

@@ -13,7 +13,7 @@ use super::reply::{ApiError, respond, written};
 use super::rules::RulesApi;
 use crate::backfill::date;
 use crate::read::sources::TimeRange;
-use crate::read::sources::usage::{Amount, BlockRange, Sums};
+use crate::read::sources::usage::{BlockRange, UsageAmount, UsageSums};
 use crate::tracking::Question;
 use preview::{Change, Preview};
 use readers::{Evidence, Readers};
@@ -57,7 +57,7 @@ pub(crate) struct Row {
     pub tenant: String,
     pub value: String,
     #[serde(flatten)]
-    pub amount: Amount,
+    pub amount: UsageAmount,
     /// One copy of the active series, at the average size of a series in this node's head.
     pub memory_bytes: Option<u64>,
     /// Only metrics have readers.
@@ -142,8 +142,8 @@ impl Row {
 }
 
 impl UsageReport {
-    fn of(sums: Sums, series_bytes: Option<u64>) -> UsageReport {
-        let Sums { mut ranges, marked_bytes, deleted_bytes, .. } = sums;
+    fn of(sums: UsageSums, series_bytes: Option<u64>) -> UsageReport {
+        let UsageSums { mut ranges, marked_bytes, deleted_bytes, .. } = sums;
         ranges.sort_unstable();
         ranges.dedup_by(|next, kept| {
             let is_same = BlockRange { bytes: kept.bytes, ..*next } == *kept;

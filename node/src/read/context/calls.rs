@@ -13,17 +13,17 @@ use tokio::sync::{OnceCell, SetOnce};
 
 use super::{Completeness, ReadError};
 
-pub(crate) type Selected = (Vec<PackedSeries>, Completeness);
+pub(crate) type PeerSeries = (Vec<PackedSeries>, Completeness);
 
 /// The calls that selects may still join; `None` outside of [`Calls::together`].
 #[derive(Debug, Default)]
-pub(crate) struct Calls(Mutex<Option<BTreeMap<NodeId, Arc<Call>>>>);
+pub(crate) struct Calls(Mutex<Option<BTreeMap<NodeId, Arc<JoinedCall>>>>);
 
 #[derive(Debug, Default)]
-struct Call {
+struct JoinedCall {
     requests: Mutex<Vec<SelectRequest>>,
     closed: SetOnce<()>,
-    responses: OnceCell<Result<Mutex<Vec<Option<Selected>>>, ReadError>>,
+    responses: OnceCell<Result<Mutex<Vec<Option<PeerSeries>>>, ReadError>>,
 }
 
 impl Calls {
@@ -44,12 +44,12 @@ impl Calls {
 
     /// The response to a request. One select of a call sends all of its requests with `send`; if
     /// that one is dropped, another takes over.
-    pub(crate) async fn select<F: Future<Output = Result<Vec<Selected>, ReadError>>>(
+    pub(crate) async fn select<F: Future<Output = Result<Vec<PeerSeries>, ReadError>>>(
         &self,
         node: NodeId,
         request: SelectRequest,
         send: impl FnOnce(Vec<SelectRequest>) -> F,
-    ) -> Result<Selected, ReadError> {
+    ) -> Result<PeerSeries, ReadError> {
         let call = self.0.lock().as_mut().map(|calls| calls.entry(node).or_default().clone());
         let Some(call) = call else { return send(vec![request]).await?.pop().ok_or_else(missing) };
         let index = {

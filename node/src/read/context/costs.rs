@@ -17,24 +17,24 @@ use super::{QuerySlot, ReadView};
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Costs {
     /// `None` is the bucket.
-    reads: BTreeMap<Option<NodeId>, Reads>,
+    reads: BTreeMap<Option<NodeId>, SourceCosts>,
     evaluations: BTreeMap<NodeId, Duration>,
     #[serde(skip)]
-    endpoints: BTreeMap<String, Reads>,
+    endpoints: BTreeMap<String, SourceCosts>,
     /// Why no other node evaluated a part of it.
     #[serde(skip)]
     pub not_distributed: Option<&'static str>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
-struct Reads {
+struct SourceCosts {
     time: Duration,
     series: usize,
     bytes: usize,
 }
 
-impl Reads {
-    fn add(&mut self, other: Reads) {
+impl SourceCosts {
+    fn add(&mut self, other: SourceCosts) {
         self.time += other.time;
         self.series += other.series;
         self.bytes += other.bytes;
@@ -90,7 +90,7 @@ impl QuerySlot {
         bytes: usize,
     ) {
         let Some(costs) = self.costs() else { return };
-        let reads = Reads { time: began.elapsed(), series, bytes };
+        let reads = SourceCosts { time: began.elapsed(), series, bytes };
         costs.lock().endpoints.entry(address.to_owned()).or_default().add(reads);
     }
 
@@ -99,7 +99,7 @@ impl QuerySlot {
         let Some(costs) = self.costs() else { return };
         let groups = found.iter().flat_map(PackedSeries::groups);
         let pairs: usize = found.iter().map(|packed| packed.pairs().bytes()).sum();
-        let reads = Reads {
+        let reads = SourceCosts {
             time: began.elapsed(),
             series: groups.clone().map(PackedGroup::len).sum(),
             bytes: pairs + groups.map(PackedGroup::bytes).sum::<usize>(),

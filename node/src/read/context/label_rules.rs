@@ -34,7 +34,7 @@ pub(crate) struct LabelRules {
 }
 
 /// Matchers on stored labels; all must match.
-type Matchers = Vec<Matcher>;
+type AllOf = Vec<Matcher>;
 
 impl LabelRules {
     /// The usual rules, with the tenant label and this node's external labels.
@@ -60,14 +60,14 @@ impl LabelRules {
     }
 
     /// Matches the series whose sent tenant label, if they have one, shows with so many prefixes.
-    pub(crate) fn exporting(&self, exports: usize) -> Result<Matchers, ReadError> {
+    pub(crate) fn exporting(&self, exports: usize) -> Result<AllOf, ReadError> {
         let mut matchers = self.taken(exports - 1)?;
         matchers.push(Matcher::equal(&self.exported(exports), ""));
         Ok(matchers)
     }
 
     /// Matches the series that have stored labels of all names with up to so many prefixes.
-    fn taken(&self, exports: usize) -> Result<Matchers, ReadError> {
+    fn taken(&self, exports: usize) -> Result<AllOf, ReadError> {
         if exports > EXPORTS_MAX {
             return Err(ReadError::Limit(format!(
                 "a label name has {EXPORTED} more than {EXPORTS_MAX} times before {}",
@@ -88,12 +88,8 @@ impl LabelRules {
     ///
     /// `allowed` restricts the reader. It always sees a sent tenant label as exported, so that a
     /// request cannot change its meaning by omitting the tenant label.
-    pub(crate) fn stored(
-        &self,
-        shown: Matchers,
-        allowed: Matchers,
-    ) -> Result<Vec<Matchers>, ReadError> {
-        let mut all: Vec<Matchers> = if self.hides_tenant {
+    pub(crate) fn stored(&self, shown: AllOf, allowed: AllOf) -> Result<Vec<AllOf>, ReadError> {
+        let mut all: Vec<AllOf> = if self.hides_tenant {
             self.by_export(&allowed)?.iter().map(|it| [&shown[..], &it[..]].concat()).collect()
         } else {
             self.by_export(&[shown, allowed].concat())?
@@ -112,7 +108,7 @@ impl LabelRules {
 
     /// One selection for each name that the sent tenant label may get, and one for the series in
     /// which it gets a name that no matcher has.
-    fn by_export(&self, shown: &[Matcher]) -> Result<Vec<Matchers>, ReadError> {
+    fn by_export(&self, shown: &[Matcher]) -> Result<Vec<AllOf>, ReadError> {
         let exports = shown.iter().filter_map(|matcher| self.exports_of(matcher.name()));
         let exports_max = exports.max().unwrap_or(0);
         let mut all = vec![[shown.to_vec(), self.taken(exports_max)?].concat()];
@@ -136,7 +132,7 @@ impl LabelRules {
 }
 
 /// Makes matchers treat a series without the label `name` as one that has `value`.
-pub(crate) fn by_external(mut matchers: Matchers, name: &str, value: &str) -> Vec<Matchers> {
+pub(crate) fn by_external(mut matchers: AllOf, name: &str, value: &str) -> Vec<AllOf> {
     let own = matchers.iter().filter(|matcher| matcher.name() == name);
     let is_wanted = own.clone().all(|matcher| matcher.matches(value));
     if is_wanted == own.clone().all(Matcher::matches_empty) {

@@ -62,7 +62,7 @@ pub(crate) enum Notice {
 
 /// The columns of [`Notice::effect`]. A strict reader accepts no partial response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reader {
+pub(crate) enum ReaderKind {
     Query,
     StrictQuery,
     /// It reads as a strict query does until its group stops waiting.
@@ -77,7 +77,7 @@ pub(crate) enum Reader {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub(crate) enum NoticeEffect {
     Ignore,
     /// Unlike a warning, an info lets caches keep the response.
     Inform,
@@ -86,8 +86,8 @@ pub(crate) enum Effect {
 }
 
 impl Notice {
-    pub(crate) fn effect(&self, reader: Reader) -> Effect {
-        use Effect::{Fail, Ignore as No, Inform as Info, Warn};
+    pub(crate) fn effect(&self, reader: ReaderKind) -> NoticeEffect {
+        use NoticeEffect::{Fail, Ignore as No, Inform as Info, Warn};
         #[rustfmt::skip]
         let row = match self {
             // Query, strict query, rule, backfill, remote read, StoreAPI, strict StoreAPI.
@@ -117,7 +117,7 @@ impl Notice {
 
     /// Such a notice takes effect in its read, which may then be tried in another way.
     pub(crate) fn is_missing_data(&self) -> bool {
-        self.effect(Reader::StrictQuery) == Effect::Fail
+        self.effect(ReaderKind::StrictQuery) == NoticeEffect::Fail
     }
 
     /// Whether raw samples are gone for some of the time.
@@ -255,20 +255,20 @@ impl Notices {
     /// Those that have yet to take this effect. Missing data is in the warnings of its read.
     pub(crate) fn with(
         &self,
-        effect: Effect,
-        reader: Reader,
+        effect: NoticeEffect,
+        reader: ReaderKind,
     ) -> impl DoubleEndedIterator<Item = &Notice> {
         self.iter().filter(move |it| it.effect(reader) == effect && !it.is_missing_data())
     }
 
     pub(crate) fn write(
         &self,
-        reader: Reader,
+        reader: ReaderKind,
         warnings: &mut Vec<String>,
         infos: &mut Vec<String>,
     ) {
-        warnings.extend(self.with(Effect::Warn, reader).map(Notice::to_string));
-        infos.extend(self.with(Effect::Inform, reader).map(Notice::to_string));
+        warnings.extend(self.with(NoticeEffect::Warn, reader).map(Notice::to_string));
+        infos.extend(self.with(NoticeEffect::Inform, reader).map(Notice::to_string));
     }
 }
 
@@ -286,10 +286,18 @@ mod tests {
 
     #[test]
     fn downsampled_data_fails_and_warns_no_strict_reader() {
-        use Reader::{RemoteRead, Rule, StrictQuery, StrictStoreApi};
+        use ReaderKind::{RemoteRead, Rule, StrictQuery, StrictStoreApi};
         for notice in [Notice::Downsampled, Notice::Coarser { found_ms: 300_000, allowed_ms: 0 }] {
             let found = [StrictQuery, Rule, RemoteRead, StrictStoreApi].map(|it| notice.effect(it));
-            assert_eq!(found, [Effect::Inform, Effect::Ignore, Effect::Ignore, Effect::Ignore]);
+            assert_eq!(
+                found,
+                [
+                    NoticeEffect::Inform,
+                    NoticeEffect::Ignore,
+                    NoticeEffect::Ignore,
+                    NoticeEffect::Ignore
+                ]
+            );
         }
     }
 
@@ -298,7 +306,10 @@ mod tests {
         let many = (0..100).map(|piece| Notice::Incomplete(format!("piece {piece}")));
         let all = Notices::from_iter(many.chain([Notice::Conflict, Notice::Conflict]));
         assert_eq!(all.iter().count(), OF_A_KIND_MAX + 1);
-        assert_eq!(Vec::from_iter(all.with(Effect::Warn, Reader::Query)), [&Notice::Conflict]);
+        assert_eq!(
+            Vec::from_iter(all.with(NoticeEffect::Warn, ReaderKind::Query)),
+            [&Notice::Conflict]
+        );
     }
 
     #[test]

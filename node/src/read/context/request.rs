@@ -80,7 +80,7 @@ pub(crate) enum Across {
 
 /// Which endpoints a query reads. An endpoint is another store, such as a Thanos sidecar.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Reach {
+pub(crate) enum EndpointReach {
     /// One server of each HA pair is enough if the query deduplicates them.
     All,
     /// For rules: one is enough even for their checks without deduplication.

@@ -17,7 +17,7 @@ pub(crate) const SERIES_MAY_MERGE: &str = "series on different nodes may have to
 
 /// The shards that one read of a leg is about, and what is known about their replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Share {
+pub(crate) struct ShardShare {
     pub shards: Shards,
     pub copies: BTreeSet<NodeId>,
     pub empty: BTreeMap<NodeId, Empty>,
@@ -31,7 +31,7 @@ pub(crate) struct Empty {
     pub restarted_ms: i64,
 }
 
-/// A [`Share`] that is being read.
+/// A [`ShardShare`] that is being read.
 #[derive(Debug)]
 pub(crate) struct Sharded {
     pub filter: ShardFilter,
@@ -41,8 +41,8 @@ pub(crate) struct Sharded {
 }
 
 impl Sharded {
-    pub(crate) fn new(share: Share, cluster_seed: u64) -> Sharded {
-        let Share { shards, copies, empty } = share;
+    pub(crate) fn new(share: ShardShare, cluster_seed: u64) -> Sharded {
+        let ShardShare { shards, copies, empty } = share;
         Sharded { filter: ShardFilter::new(shards, cluster_seed), copies, empty }
     }
 

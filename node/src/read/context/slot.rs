@@ -46,7 +46,7 @@ pub struct QuerySlot {
     pub(crate) calls: Calls,
     /// Set if its reads are limited to some shards of series.
     pub(crate) sharded: Option<Arc<Sharded>>,
-    query: Arc<Query>,
+    query: Arc<QueryState>,
     /// Most series of a selection, and the most samples of one series so far.
     series: AtomicUsize,
     decoded: AtomicUsize,
@@ -57,7 +57,7 @@ pub struct QuerySlot {
 
 /// What the pieces of a query share.
 #[derive(Debug, Default)]
-struct Query {
+struct QueryState {
     extra: Option<Arc<Extra>>,
     /// The slots of tenants with a limit of their own, and last the slot among all reads.
     places: Mutex<Vec<Held>>,
@@ -143,14 +143,18 @@ impl QuerySlot {
         extra: Arc<Extra>,
         workers: usize,
     ) -> QuerySlot {
-        let query =
-            Query { places: places.into(), extra: Some(extra), workers, ..Query::default() };
+        let query = QueryState {
+            places: places.into(),
+            extra: Some(extra),
+            workers,
+            ..QueryState::default()
+        };
         QuerySlot::of(query.into(), budget, cpu)
     }
 
     /// For work that needs no slot.
     pub fn within(budget: Budget) -> QuerySlot {
-        QuerySlot::of(Query { workers: 1, ..Query::default() }.into(), budget, None)
+        QuerySlot::of(QueryState { workers: 1, ..QueryState::default() }.into(), budget, None)
     }
 
     /// The slot of a piece of the query. Its memory is given back when its work has ended.
@@ -160,7 +164,7 @@ impl QuerySlot {
         QuerySlot { sharded: self.sharded.clone(), ..part }
     }
 
-    fn of(query: Arc<Query>, budget: Budget, cpu: Option<Arc<CpuQuota>>) -> QuerySlot {
+    fn of(query: Arc<QueryState>, budget: Budget, cpu: Option<Arc<CpuQuota>>) -> QuerySlot {
         QuerySlot {
             budget: Arc::new(budget),
             cpu,

@@ -17,17 +17,17 @@ use storage::ChunkView;
 use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 
 use super::samples::{
-    RESERVED_SAMPLES_MAX, Replica, Wanted, decode, forget_hints, is_ascending, read_raw,
+    RESERVED_SAMPLES_MAX, Replica, SampleSpec, decode, forget_hints, is_ascending, read_raw,
 };
 use super::shortcuts::run_length_max;
 use crate::read::context::{Notice, QuerySlot, ReadError, TimeRange};
-use windows::{Chosen, Share, Windows};
+use windows::{ChosenShares, WindowChoice, WindowShare};
 
 pub(crate) use rates::read_for_rate;
 
 /// What the samples are read for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reading {
+pub enum ReadPurpose {
     /// All values of a range, each of which counts.
     Range,
     /// The latest value at some times; see [`instants`].
@@ -36,10 +36,10 @@ pub enum Reading {
     Rate,
 }
 
-impl Reading {
+impl ReadPurpose {
     /// The time to read of a copy with this resolution.
     fn reach(self, times: TimeRange, resolution_ms: i64) -> TimeRange {
-        if self != Reading::Rate || resolution_ms == 0 {
+        if self != ReadPurpose::Rate || resolution_ms == 0 {
             return times;
         }
         let TimeRange { start_ms, end_ms } = times;
@@ -61,7 +61,7 @@ pub struct Downsampled<'c> {
 
 /// The values of one copy, strictly ascending.
 #[derive(Default)]
-struct Source {
+struct DecodedCopy {
     resolution_ms: i64,
     /// The server that scraped it; `None` for raw samples of several ones.
     replica: Option<usize>,
@@ -93,8 +93,8 @@ struct Source {
 /// A chunk is damaged, or the query was canceled.
 pub fn read_downsampled(
     replicas: &[Replica<'_>],
-    wanted: &Wanted,
-    reading: Reading,
+    wanted: &SampleSpec,
+    reading: ReadPurpose,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -104,14 +104,14 @@ pub fn read_downsampled(
 /// The same, where a counter also shows the first and the last raw sample of each run.
 fn read_with_runs(
     replicas: &[Replica<'_>],
-    wanted: &Wanted,
-    reading: Reading,
+    wanted: &SampleSpec,
+    reading: ReadPurpose,
     runs: &rates::Runs,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
-    let Wanted { times: TimeRange { start_ms, end_ms }, aggregate, .. } = *wanted;
-    let shows_instants = reading == Reading::Instant && aggregate != Aggregate::Counter;
+    let SampleSpec { times: TimeRange { start_ms, end_ms }, aggregate, .. } = *wanted;
+    let shows_instants = reading == ReadPurpose::Instant && aggregate != Aggregate::Counter;
     let mut sources = Vec::new();
     let mut samples = 0;
     for (number, replica) in replicas.iter().enumerate() {
@@ -120,11 +120,12 @@ fn read_with_runs(
             // Only an instant needs the chunk after the end.
             let mut chunks = copy.chunks.clone();
             chunks.retain(|chunk| shows_instants || chunk.min_ms <= reach.end_ms);
-            let source = Source::of_downsampled(&Downsampled { chunks, ..*copy }, aggregate, slot)?;
+            let source =
+                DecodedCopy::of_downsampled(&Downsampled { chunks, ..*copy }, aggregate, slot)?;
             samples += source.values.samples();
             slot.hold_decoded(samples)?;
             slot.note(source.has_loss_near(wanted.times).then_some(Notice::LostWindows));
-            sources.push(Source { replica: Some(number), ..source });
+            sources.push(DecodedCopy { replica: Some(number), ..source });
         }
     }
     let window_ms = sources.iter().map(|source| source.resolution_ms).max().unwrap_or(0).max(1);
@@ -133,13 +134,13 @@ fn read_with_runs(
         // The whole first window: whether it has raw samples must not depend on the start.
         let times = TimeRange { start_ms: start_ms.saturating_sub(window_ms), end_ms };
         let mut raw = Columns::default();
-        read_raw(replicas, &Wanted { times, ..*wanted }, slot, &mut raw)?;
+        read_raw(replicas, &SampleSpec { times, ..*wanted }, slot, &mut raw)?;
         forget_hints(&mut raw, 0);
         let replica = with_raw.next().is_none().then_some(first);
-        sources.push(Source { replica, ..Source::of_raw(raw, aggregate) });
+        sources.push(DecodedCopy { replica, ..DecodedCopy::of_raw(raw, aggregate) });
     }
-    let Chosen { shares, has_conflict } =
-        Windows { sources: &sources, wanted: *wanted, reading, window_ms }.choose();
+    let ChosenShares { shares, has_conflict } =
+        WindowChoice { sources: &sources, wanted: *wanted, reading, window_ms }.choose();
     columns.reserve_downsampled(shares.iter().map(|share| share.values.len()).sum());
     if shows_instants {
         // A value is seen until the end of the next window.
@@ -156,19 +157,19 @@ fn read_with_runs(
 
 /// Appends the values that stand for the wanted time.
 fn append(
-    sources: &[Source],
-    shares: Vec<Share>,
+    sources: &[DecodedCopy],
+    shares: Vec<WindowShare>,
     times: TimeRange,
-    reading: Reading,
+    reading: ReadPurpose,
     columns: &mut Columns,
 ) {
-    for Share { source, values, .. } in shares {
+    for WindowShare { source, values, .. } in shares {
         let times = reading.reach(times, sources[source].resolution_ms);
         columns.append(&sources[source].values, sources[source].standing_in(values, times));
     }
 }
 
-impl Source {
+impl DecodedCopy {
     /// Those of some values that stand for a part of these times.
     fn standing_in(&self, values: Range<usize>, times: TimeRange) -> Range<usize> {
         let all = &self.values.timestamps[values.clone()];
@@ -218,8 +219,8 @@ impl Source {
         (times[last] > end_ms.saturating_sub(window_ms)).then_some(last)
     }
 
-    fn of_raw(samples: Columns, aggregate: Aggregate) -> Source {
-        let mut source = Source::default();
+    fn of_raw(samples: Columns, aggregate: Aggregate) -> DecodedCopy {
+        let mut source = DecodedCopy::default();
         source.count_raw(&samples);
         match aggregate {
             Aggregate::Counter => source.add_counter(&samples),
@@ -232,9 +233,9 @@ impl Source {
         copy: &Downsampled<'_>,
         aggregate: Aggregate,
         slot: &QuerySlot,
-    ) -> Result<Source, ReadError> {
+    ) -> Result<DecodedCopy, ReadError> {
         let resolution_ms = copy.resolution_ms;
-        let mut source = Source { resolution_ms, ..Source::default() };
+        let mut source = DecodedCopy { resolution_ms, ..DecodedCopy::default() };
         let spans = copy.chunks.iter().map(|chunk| chunk.max_ms.abs_diff(chunk.min_ms));
         let windows = spans.fold(0, u64::saturating_add) / resolution_ms.max(1) as u64;
         let room = RESERVED_SAMPLES_MAX.min(windows as usize) + 4 * copy.chunks.len();

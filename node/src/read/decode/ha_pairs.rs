@@ -15,10 +15,10 @@ pub mod windows;
 use proto::{STALE_NAN_BITS, is_stale};
 use query::{Aggregate, Columns};
 
-use super::samples::Wanted;
+use super::samples::SampleSpec;
 use super::shortcuts::{regular_length, run_length_max};
 use crate::read::context::TimeRange;
-use counters::Counter;
+use counters::PairCounter;
 
 /// The scrape interval if each server has one sample.
 const UNKNOWN_INTERVAL_MS: i64 = 5_000;
@@ -29,22 +29,22 @@ pub const LOOKBACK_MS: i64 = 300_000;
 
 /// The samples of one of the two servers, and a position in them.
 #[derive(Clone, Copy)]
-struct Cursor<'c> {
+struct ServerCursor<'c> {
     samples: &'c Columns,
     at: usize,
 }
 
-impl Cursor<'_> {
+impl ServerCursor<'_> {
     fn time_ms(self) -> Option<i64> {
         self.samples.timestamps.get(self.at).copied()
     }
 
     fn next(self) -> Self {
-        Cursor { at: self.at + 1, ..self }
+        ServerCursor { at: self.at + 1, ..self }
     }
 
     fn previous(self) -> Option<Self> {
-        Some(Cursor { at: self.at.checked_sub(1)?, ..self })
+        Some(ServerCursor { at: self.at.checked_sub(1)?, ..self })
     }
 
     fn is_stale(self) -> bool {
@@ -69,7 +69,7 @@ impl Cursor<'_> {
             true => rest.partition_point(is_passed),
             false => rest.iter().take_while(|time| is_passed(time)).count(),
         };
-        Cursor { at: self.at + passed, ..self }
+        ServerCursor { at: self.at + passed, ..self }
     }
 
     /// The scrape interval around this sample: the smaller distance, as the other may be a gap.
@@ -82,7 +82,7 @@ impl Cursor<'_> {
     /// The same after [`with_ends`], whose markers may be at the times of another server.
     fn interval_ms(self) -> Option<i64> {
         let time_ms = self.value_ms()?;
-        let before = self.previous().and_then(Cursor::value_ms);
+        let before = self.previous().and_then(ServerCursor::value_ms);
         let before = before.map(|before_ms| time_ms.saturating_sub(before_ms));
         let after = self.next().value_ms().map(|after_ms| after_ms.saturating_sub(time_ms));
         before.into_iter().chain(after).min()
@@ -91,10 +91,10 @@ impl Cursor<'_> {
 
 /// Appends the samples of a series that two servers scraped, strictly ascending. Both must have
 /// the same stale markers; see [`with_ends`].
-pub fn follow_one(first: &Columns, second: &Columns, wanted: &Wanted, columns: &mut Columns) {
-    let mut own = Cursor { samples: first, at: 0 };
-    let mut other = Cursor { samples: second, at: 0 };
-    let mut counter = (wanted.aggregate == Aggregate::Counter).then(Counter::default);
+pub fn follow_one(first: &Columns, second: &Columns, wanted: &SampleSpec, columns: &mut Columns) {
+    let mut own = ServerCursor { samples: first, at: 0 };
+    let mut other = ServerCursor { samples: second, at: 0 };
+    let mut counter = (wanted.aggregate == Aggregate::Counter).then(PairCounter::default);
     // While no server is followed, as after a stale marker, the earliest sample decides.
     let mut is_followed = covers_start(own, other, wanted);
     if !is_followed && is_before(other, own) {
@@ -154,7 +154,7 @@ fn first_with_whole_range(servers: [&Columns; 2], times: TimeRange) -> Option<&C
 
 /// How many raw samples from `own` on are followed by a value in time, and so have no
 /// [`successor`]. `other` is the other server's first sample after the one before `own`.
-fn regular_run(own: Cursor<'_>, other: Cursor<'_>, most: usize) -> usize {
+fn regular_run(own: ServerCursor<'_>, other: ServerCursor<'_>, most: usize) -> usize {
     let Some(interval_ms) = own.interval_ms() else { return 0 };
     // No interval in the run is shorter than this, so no distance in it is a gap.
     let least_ms = (interval_ms - interval_ms / 12).min(LOOKBACK_MS);
@@ -182,7 +182,7 @@ fn distances_ms(samples: &Columns) -> impl Iterator<Item = i64> + Clone {
 /// Whether the first server has missed no scrape since the start of the read, and so is followed.
 /// Which server has the earliest sample changes with that start, so successive instant queries
 /// would alternate between them. That does not matter for a rate, which needs every early sample.
-fn covers_start(first: Cursor<'_>, second: Cursor<'_>, wanted: &Wanted) -> bool {
+fn covers_start(first: ServerCursor<'_>, second: ServerCursor<'_>, wanted: &SampleSpec) -> bool {
     let interval_ms = first.interval_ms().into_iter().chain(second.interval_ms()).min();
     let (Some(time_ms), Some(interval_ms)) = (first.time_ms(), interval_ms) else { return false };
     // The only known distance may be a gap.
@@ -191,13 +191,17 @@ fn covers_start(first: Cursor<'_>, second: Cursor<'_>, wanted: &Wanted) -> bool 
     wanted.aggregate != Aggregate::Counter && previous_ms < wanted.times.start_ms
 }
 
-fn is_before(one: Cursor<'_>, other: Cursor<'_>) -> bool {
+fn is_before(one: ServerCursor<'_>, other: ServerCursor<'_>) -> bool {
     one.time_ms().is_some_and(|one_ms| other.time_ms().is_none_or(|other_ms| one_ms < other_ms))
 }
 
 /// The sample of the other server that comes after `own`, if the followed server has a gap there.
 /// `other` is the first sample of the other server after `own`.
-fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<Cursor<'c>> {
+fn successor<'c>(
+    own: ServerCursor<'_>,
+    other: ServerCursor<'c>,
+    wanted: &SampleSpec,
+) -> Option<ServerCursor<'c>> {
     let time_ms = own.time_ms()?;
     let other_ms = other.time_ms()?;
     let next_ms = own.next().time_ms().unwrap_or(i64::MAX);
@@ -245,8 +249,8 @@ fn successor<'c>(own: Cursor<'_>, other: Cursor<'c>, wanted: &Wanted) -> Option<
 }
 
 /// Whether the first server has missed no scrape, so that it is followed throughout.
-pub fn has_every_scrape(first: &Columns, wanted: &Wanted) -> bool {
-    let start = Cursor { samples: first, at: 0 };
+pub fn has_every_scrape(first: &Columns, wanted: &SampleSpec) -> bool {
+    let start = ServerCursor { samples: first, at: 0 };
     let distances = distances_ms(first);
     let Some(interval_ms) = distances.clone().min() else { return false };
     let rest_ms = first.timestamps.last().map(|last| wanted.times.end_ms.saturating_sub(*last));

@@ -16,8 +16,8 @@ use storage::chunk::{
     sample_count,
 };
 
-use super::downsampled::{Downsampled, Reading, read_downsampled, read_for_rate};
-use super::ha_pairs::ends::{Copies, Family, SERVERS_MAX};
+use super::downsampled::{Downsampled, ReadPurpose, read_downsampled, read_for_rate};
+use super::ha_pairs::ends::{Copies, PairFamily, SERVERS_MAX};
 use super::ha_pairs::{follow_one, has_every_scrape, with_ends};
 use crate::read::context::{Notice, QuerySlot, ReadError, TimeRange};
 
@@ -70,7 +70,7 @@ pub fn read_copies<'c>(
 /// write it; see [`leveled`] and [`interleaved`].
 pub(crate) fn read_wanted<'c>(
     chunks: impl Iterator<Item = ChunkView<'c>>,
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -154,7 +154,7 @@ pub(crate) fn decode(
 
 /// What is read of a series.
 #[derive(Clone, Copy, Debug)]
-pub struct Wanted {
+pub struct SampleSpec {
     /// The time range.
     pub times: TimeRange,
     /// What stands for the samples of a window where data is downsampled.
@@ -180,13 +180,13 @@ pub struct Replica<'c> {
 /// A chunk is damaged, or the query was canceled.
 pub fn read_replicas(
     replicas: &[Replica<'_>],
-    wanted: &Wanted,
-    reading: Reading,
+    wanted: &SampleSpec,
+    reading: ReadPurpose,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
     let is_downsampled = replicas.iter().any(|replica| !replica.downsampled.is_empty());
-    if is_downsampled && reading == Reading::Rate {
+    if is_downsampled && reading == ReadPurpose::Rate {
         return read_for_rate(replicas, wanted, slot, columns);
     }
     // A window has a value also where its server was down for most of it, so it shows no gap.
@@ -199,7 +199,7 @@ pub fn read_replicas(
 /// Appends only the raw samples.
 pub(crate) fn read_raw(
     replicas: &[Replica<'_>],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -210,7 +210,7 @@ pub(crate) fn read_raw(
 
 pub(crate) fn follow_replicas(
     replicas: &[Replica<'_>],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -226,7 +226,7 @@ pub(crate) fn follow_replicas(
 /// `replicaLabels[]` can make one series of thousands of replicas. This holds two at a time.
 fn follow_in_turn(
     replicas: &[Replica<'_>],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -243,7 +243,7 @@ fn follow_in_turn(
 /// Judges the stale markers without the evidence of other series.
 fn follow_unsurveyed(
     samples: &[Columns],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -251,13 +251,13 @@ fn follow_unsurveyed(
         return follow_all(samples, wanted, slot, columns);
     }
     let copies = Copies { samples, servers: &[], start_ms: wanted.times.start_ms };
-    follow_with_ends(samples, &copies.ends(&Family::default(), i64::MIN), wanted, slot, columns)
+    follow_with_ends(samples, &copies.ends(&PairFamily::default(), i64::MIN), wanted, slot, columns)
 }
 
 /// [`read_replicas`] for raw samples without stale markers. Mostly the first server is enough.
 pub(crate) fn read_steady(
     replicas: &[Replica<'_>],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -278,7 +278,7 @@ pub(crate) fn read_steady(
 pub(crate) fn follow_with_ends(
     samples: &[Columns],
     ends_ms: &[i64],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -295,7 +295,7 @@ pub(crate) fn follow_with_ends(
 
 fn follow_all(
     samples: &[Columns],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -317,7 +317,7 @@ fn follow_all(
 /// The samples of each server.
 pub(crate) fn read_each(
     replicas: &[Replica<'_>],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
 ) -> Result<Vec<Columns>, ReadError> {
     let mut held = 0;
@@ -333,7 +333,7 @@ pub(crate) fn read_each(
 
 fn read_one(
     replica: &Replica<'_>,
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
 ) -> Result<Columns, ReadError> {
     let mut samples = Columns::default();
@@ -346,7 +346,7 @@ fn read_one(
 
 fn read_replica(
     replica: &Replica<'_>,
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
@@ -365,7 +365,7 @@ fn read_replica(
     if replica.downsampled.is_empty() {
         return read_wanted(replica.raw.iter().copied(), wanted, slot, columns);
     }
-    read_downsampled(std::slice::from_ref(replica), wanted, Reading::Range, slot, columns)
+    read_downsampled(std::slice::from_ref(replica), wanted, ReadPurpose::Range, slot, columns)
 }
 
 /// Sorts everything from `base` on by time. `choose` makes one value of those with equal

@@ -45,39 +45,40 @@ const DISABLED: &str = "--query.distributed is off";
 const SMALL: &str = "the query is small";
 
 /// The shards of a tenant that each node owns.
-type Owners = dyn Fn(&ClusterState, &TenantName) -> BTreeMap<NodeId, ShardSet> + Send + Sync;
+type OwnersOf = dyn Fn(&ClusterState, &TenantName) -> BTreeMap<NodeId, ShardSet> + Send + Sync;
 
 /// A node's access to the other nodes that can evaluate parts of its queries.
-pub(crate) struct Distributor {
+pub(crate) struct PartSender {
     pub cluster: Cluster,
     pub client: ReadsClient,
     pub restarts: Arc<Restarts>,
-    pub owners: Box<Owners>,
+    pub owners: Box<OwnersOf>,
     pub metrics: Arc<Metrics>,
-    pub outcomes: Outcomes,
+    pub outcomes: LastOutcomes,
 }
 
 /// How large queries went the last time, by a hash. Dashboards and rules repeat them.
 #[derive(Default)]
-pub(crate) struct Outcomes(Mutex<BTreeMap<u64, Outcome>>);
+pub(crate) struct LastOutcomes(Mutex<BTreeMap<u64, LastOutcome>>);
 
 #[derive(Clone, Copy)]
-enum Outcome {
+enum LastOutcome {
     Distributed,
     Alone { reason: &'static str, until: Instant },
 }
 
-impl Outcomes {
-    fn get(&self, key: u64) -> Option<Outcome> {
+impl LastOutcomes {
+    fn get(&self, key: u64) -> Option<LastOutcome> {
         let outcome = self.0.lock().get(&key).copied();
-        outcome.filter(|it| !matches!(it, Outcome::Alone { until, .. } if *until < Instant::now()))
+        outcome
+            .filter(|it| !matches!(it, LastOutcome::Alone { until, .. } if *until < Instant::now()))
     }
 
     fn forget(&self, key: u64) {
         self.0.lock().remove(&key);
     }
 
-    fn set(&self, key: u64, outcome: Outcome) {
+    fn set(&self, key: u64, outcome: LastOutcome) {
         let mut all = self.0.lock();
         if all.len() >= REMEMBERED_MAX {
             all.clear();
@@ -100,8 +101,8 @@ pub(crate) async fn run<T: Send + 'static>(
     let key = key_of(query.plan(), space);
     let was_large = match distributor.outcomes.get(key) {
         _ if history::is_forced(space) => true,
-        Some(Outcome::Alone { reason, .. }) => return alone(query, space, reason).await,
-        Some(Outcome::Distributed) => true,
+        Some(LastOutcome::Alone { reason, .. }) => return alone(query, space, reason).await,
+        Some(LastOutcome::Distributed) => true,
         None => false,
     };
     if !was_large {
@@ -116,7 +117,7 @@ pub(crate) async fn run<T: Send + 'static>(
     let (reason, is_small) =
         match Box::pin(Coordinator::run(distributor, query.plan(), space)).await {
             Ok(result) => {
-                distributor.outcomes.set(key, Outcome::Distributed);
+                distributor.outcomes.set(key, LastOutcome::Distributed);
                 explain(space, None);
                 return query.finish(result, space).await;
             }
@@ -129,7 +130,7 @@ pub(crate) async fn run<T: Send + 'static>(
         distributor.outcomes.forget(key);
     } else if space.context().deadline > began + TIMEOUT_MIN {
         let until = Instant::now() + RETRY_AFTER;
-        distributor.outcomes.set(key, Outcome::Alone { reason, until });
+        distributor.outcomes.set(key, LastOutcome::Alone { reason, until });
     }
     space.reset_totals();
     alone(query, space, reason).await
@@ -148,7 +149,7 @@ async fn alone<T: Send + 'static>(
 fn distributor_for<'s>(
     plan: &Plan,
     space: &'s QuerySpace,
-) -> Result<&'s Arc<Distributor>, &'static str> {
+) -> Result<&'s Arc<PartSender>, &'static str> {
     let distributor = space.settings.distributor.as_ref().ok_or(DISABLED)?;
     let state = distributor.cluster.state();
     if state.members.len() < 2 {

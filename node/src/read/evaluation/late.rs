@@ -15,7 +15,7 @@ use proto::{Labels, is_stale};
 use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
-use self::senders::{Sender, Senders};
+use self::senders::{SenderKeys, Senders};
 use crate::read::decode::ha_pairs::ends::is_presumed_end;
 
 mod senders;
@@ -109,7 +109,7 @@ struct Silent {
     labels: Option<Labels>,
     /// `None` in a selector with a long offset.
     hash: Option<u64>,
-    sender: Sender,
+    sender: SenderKeys,
     last_ms: i64,
     due_ms: i64,
     lag_ms: i64,
@@ -158,7 +158,7 @@ impl Evidence {
         };
         each_series(plan, selected, rule.time_ms, |labels, columns, _| {
             if columns.timestamps.last() >= Some(&from_ms) {
-                let sender = Sender::of(labels, &names, self.tenant_label.as_deref());
+                let sender = SenderKeys::of(labels, &names, self.tenant_label.as_deref());
                 if plan.is_piece() {
                     self.senders.watch(sender, &columns.timestamps);
                 }
@@ -207,7 +207,7 @@ impl Evidence {
         let newest_ms = newest.map(|at| columns.timestamps[at]);
         self.add_progress(metric, Progress { newest_ms, due_ms });
         if let Some(due_ms) = due_ms {
-            let sender = Sender::of(labels, names, self.tenant_label.as_deref());
+            let sender = SenderKeys::of(labels, names, self.tenant_label.as_deref());
             self.senders.watch(sender, &[last_ms]);
             let labels = self.name(labels, names);
             let lag_ms = end_ms - due_ms;

@@ -11,15 +11,15 @@ use query::EngineOptions;
 use query::pieces::Splitting;
 use tokio::time::{Instant, timeout_at};
 
-use super::distributed::Distributor;
+use super::distributed::PartSender;
 use super::running::unless_canceled;
-use super::workspace::Settings;
+use super::workspace::PieceSettings;
 use super::{QuerierError, RunningQuery};
 use crate::config::QueryConfig;
 use crate::metrics::{Metrics, Reason};
 use crate::read::context::{
-    Across, Admission, LabelRules, PartialResponse, QuerySlot, Reach, ReadContext, ReaderRequest,
-    Sources, Staged, TenantScope,
+    Across, Admission, EndpointReach, LabelRules, PartialResponse, QuerySlot, ReadContext,
+    ReaderRequest, Sources, Staged, TenantScope,
 };
 use crate::read::select::Pipeline;
 use crate::read::sources::endpoints::Endpoints;
@@ -74,7 +74,7 @@ pub struct QueryOptions {
     pub(crate) origin: Option<Origin>,
     /// The series of `scope` that the reader may see, if not all.
     pub(crate) policy: Option<LabelPolicy>,
-    pub(crate) reach: Reach,
+    pub(crate) reach: EndpointReach,
     /// Whether series get no tenant label. It has an effect only if `scope` is one tenant.
     pub(crate) omits_tenant_label: bool,
     /// Set for a rule group with `source_tenants`. The limits are those of `scope` all the same.
@@ -104,7 +104,7 @@ pub struct Querier {
     pub(crate) parts: QueryParts,
     tenant_slots: TenantSlots,
     splitting: Splitting,
-    distributor: Option<Arc<Distributor>>,
+    distributor: Option<Arc<PartSender>>,
     pub(crate) endpoints: Option<Arc<Endpoints>>,
     /// `--query.omit-tenant-label`, which only the HTTP API follows.
     pub(crate) omits_tenant_label: bool,
@@ -129,7 +129,7 @@ impl Querier {
     }
 
     /// Has other nodes evaluate parts of large queries.
-    pub(crate) fn distributing(self, distributor: Distributor) -> Querier {
+    pub(crate) fn distributing(self, distributor: PartSender) -> Querier {
         Querier { distributor: Some(Arc::new(distributor)), ..self }
     }
 
@@ -151,7 +151,7 @@ impl Querier {
             stats: false,
             origin: None,
             policy: None,
-            reach: Reach::All,
+            reach: EndpointReach::All,
             omits_tenant_label: false,
             across: None,
             staged: None,
@@ -264,13 +264,13 @@ impl Querier {
     }
 
     /// A tenant's own limit counts the bytes of all pieces, so it refuses what it refused whole.
-    fn settings(&self, scope: &TenantScope, slot: &QuerySlot) -> Settings {
+    fn settings(&self, scope: &TenantScope, slot: &QuerySlot) -> PieceSettings {
         let limits = scope.named().map(|tenant| self.parts.limits.of_queries(tenant));
         let limits = limits.filter_map(|limits| limits.max_fetched_chunk_bytes_per_query);
         let fetched_bytes_max = limits.filter(|limit| *limit > 0).min().unwrap_or(u64::MAX);
         let may_split = fetched_bytes_max > slot.budget.limit();
         let splitting = if may_split { self.splitting } else { Splitting::Never };
-        Settings {
+        PieceSettings {
             blocking: self.parts.blocking.clone(),
             splitting,
             fetched_bytes_max,

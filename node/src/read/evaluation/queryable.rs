@@ -11,9 +11,9 @@ use query::{
 pub use crate::read::context::MERGED_AT_ONCE_MAX;
 use crate::read::context::notices::Notices;
 use crate::read::context::{LabelRules, Notice, QuerySlot, TimeRange};
-use crate::read::decode::downsampled::Reading;
-use crate::read::decode::samples::Wanted;
-use crate::read::merge::Merged;
+use crate::read::decode::downsampled::ReadPurpose;
+use crate::read::decode::samples::SampleSpec;
+use crate::read::merge::MergedSeries;
 use crate::read::select::{MergedRead, PairEnds, Pipeline};
 
 /// The series of a selector, with the labels that `rules` give them. Also returns the notices that
@@ -32,16 +32,16 @@ pub(crate) async fn select_noting(
     selection.latest_only = request.latest_only;
     selection.resolution_max_ms = resolution_max_ms;
     let (reading, ends) = match request.range_ms {
-        0 if request.labels_only => (Reading::Instant, PairEnds::Unneeded),
-        0 => (Reading::Instant, PairEnds::WithFurtherReads),
-        _ => (Reading::Range, PairEnds::Unneeded),
+        0 if request.labels_only => (ReadPurpose::Instant, PairEnds::Unneeded),
+        0 => (ReadPurpose::Instant, PairEnds::WithFurtherReads),
+        _ => (ReadPurpose::Range, PairEnds::Unneeded),
     };
     let MergedRead { merged, warnings, sample_notices } =
         pipeline.series(&[selection], rules, ends, dictionary).await?;
     let too_coarse = sample_notices.iter().find_map(|it| too_coarse_for(request, it));
     let notices = Notices::from_iter(sample_notices.into_iter().chain(too_coarse));
     context.slot.expect_series(merged.len());
-    let batches = batches(Selected {
+    let batches = batches(BatchSource {
         merged,
         resolution_max_ms,
         reading,
@@ -63,7 +63,7 @@ fn too_coarse_for(request: &SelectRequest, notice: &Notice) -> Option<Notice> {
     }
 }
 
-fn batches(selected: Selected) -> Vec<Box<dyn SeriesBatch>> {
+fn batches(selected: BatchSource) -> Vec<Box<dyn SeriesBatch>> {
     let len = selected.merged.len();
     let selected = Arc::new(selected);
     (0..len)
@@ -76,10 +76,10 @@ fn batches(selected: Selected) -> Vec<Box<dyn SeriesBatch>> {
 }
 
 /// What the batches of one selector share.
-struct Selected {
-    merged: Merged,
+struct BatchSource {
+    merged: MergedSeries,
     resolution_max_ms: i64,
-    reading: Reading,
+    reading: ReadPurpose,
     slot: Arc<QuerySlot>,
     /// The slot gets them when samples are first read. Several rules select at once in one slot,
     /// and the engine also selects just to plan its pieces.
@@ -89,15 +89,15 @@ struct Selected {
 
 /// A range of the merged series. Their samples are decoded when the engine reads them.
 struct MergedBatch {
-    of: Arc<Selected>,
+    of: Arc<BatchSource>,
     series: Range<usize>,
 }
 
 impl MergedBatch {
-    fn begin_read(&self, start_ms: i64, end_ms: i64, aggregate: Aggregate) -> Wanted {
+    fn begin_read(&self, start_ms: i64, end_ms: i64, aggregate: Aggregate) -> SampleSpec {
         self.of.noted.call_once(|| self.of.slot.note(self.of.notices.iter().cloned()));
         let times = TimeRange { start_ms, end_ms };
-        Wanted { times, aggregate, resolution_max_ms: self.of.resolution_max_ms }
+        SampleSpec { times, aggregate, resolution_max_ms: self.of.resolution_max_ms }
     }
 }
 

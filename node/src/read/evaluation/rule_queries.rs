@@ -17,10 +17,10 @@ use tokio::time::Instant;
 
 use super::late::{DueTimes, Evidence, Punctuality, RuleRead};
 use super::running::prepare_error;
-use super::workspace::{QuerySpace, Settings, Totals};
+use super::workspace::{PieceSettings, PieceTotals, QuerySpace};
 use super::{QuerierError, RunningQuery, distributed};
 use crate::metrics::Metrics;
-use crate::read::context::notices::{Effect, Reader};
+use crate::read::context::notices::{NoticeEffect, ReaderKind};
 use crate::read::context::{Budget, Notice, ReaderRequest};
 use crate::read::select::Pipeline;
 use crate::tracking::reads::Reads;
@@ -87,7 +87,7 @@ impl ParsedQueries {
 }
 
 /// Instant queries of one time.
-pub(crate) struct Batch<T> {
+pub(crate) struct RuleBatch<T> {
     /// The name of their group.
     pub group: String,
     pub texts: Vec<String>,
@@ -104,7 +104,7 @@ pub(crate) struct Batch<T> {
 }
 
 /// What came of one query of a batch.
-pub(crate) struct Reply<T> {
+pub(crate) struct RuleReply<T> {
     pub found: Result<(T, Punctuality), QuerierError>,
     /// Why the result may be wrong, although no data is missing.
     pub notice: Option<Notice>,
@@ -113,16 +113,19 @@ pub(crate) struct Reply<T> {
     pub took: Duration,
 }
 
-impl<T> Reply<T> {
-    pub(crate) fn refused(error: QuerierError) -> Reply<T> {
-        Reply { found: Err(error), notice: None, began: Instant::now(), took: Duration::ZERO }
+impl<T> RuleReply<T> {
+    pub(crate) fn refused(error: QuerierError) -> RuleReply<T> {
+        RuleReply { found: Err(error), notice: None, began: Instant::now(), took: Duration::ZERO }
     }
 }
 
 impl RunningQuery<'_> {
     /// Evaluates the first query, and further ones while all are small, quick and have their data.
     /// Only the last reply can be an error.
-    pub(crate) async fn evaluate_batch<T: Send + 'static>(&self, batch: Batch<T>) -> Vec<Reply<T>> {
+    pub(crate) async fn evaluate_batch<T: Send + 'static>(
+        &self,
+        batch: RuleBatch<T>,
+    ) -> Vec<RuleReply<T>> {
         let began = Instant::now();
         // The replies before a query that times out still count.
         let replies = Arc::new(Mutex::new(Vec::new()));
@@ -131,12 +134,12 @@ impl RunningQuery<'_> {
             own: batch.own.clone(),
             ..RuleRead::default()
         });
-        let run = Run {
+        let run = BatchRun {
             batch,
             engine: Engine::new(self.engine),
             metrics: self.parts.metrics.clone(),
             pipeline: self.pipeline.clone(),
-            settings: Settings { rule, ..self.settings.clone() },
+            settings: PieceSettings { rule, ..self.settings.clone() },
             replies: replies.clone(),
             began,
             replied: began,
@@ -151,25 +154,25 @@ impl RunningQuery<'_> {
             Err(timeout) => Err(timeout),
         };
         let took = began.elapsed().saturating_sub(replies.iter().map(|reply| reply.took).sum());
-        replies.push(Reply { found, notice: None, began, took });
+        replies.push(RuleReply { found, notice: None, began, took });
         replies
     }
 }
 
 /// A batch under way.
-struct Run<T> {
-    batch: Batch<T>,
+struct BatchRun<T> {
+    batch: RuleBatch<T>,
     engine: Engine,
     metrics: Arc<Metrics>,
     pipeline: Pipeline,
-    settings: Settings,
-    replies: Arc<Mutex<Vec<Reply<T>>>>,
+    settings: PieceSettings,
+    replies: Arc<Mutex<Vec<RuleReply<T>>>>,
     began: Instant,
     /// When the last reply was made.
     replied: Instant,
 }
 
-impl<T: Send + 'static> Run<T> {
+impl<T: Send + 'static> BatchRun<T> {
     async fn all(mut self) -> Result<(), QuerierError> {
         self.together().await;
         if self.replies.lock().is_empty() {
@@ -180,7 +183,7 @@ impl<T: Send + 'static> Run<T> {
 
     /// Evaluates the first queries if they were small the last time, with one call to each peer.
     async fn together(&mut self) {
-        let Batch { texts, parsed, .. } = &self.batch;
+        let RuleBatch { texts, parsed, .. } = &self.batch;
         let keys = texts.iter().take(TOGETHER_MAX).map(|text| self.key_of(text));
         let keys = Vec::from_iter(keys.take_while(|key| parsed.was_small(*key)));
         if keys.len() < 2 {
@@ -221,7 +224,7 @@ impl<T: Send + 'static> Run<T> {
                 Ok(encode(query::evaluate(&plan, selected, cancel)?, &budget))
             });
             let value = computed.await??;
-            let Totals { evidence, .. } = std::mem::take(&mut *space.totals.lock());
+            let PieceTotals { evidence, .. } = std::mem::take(&mut *space.totals.lock());
             if !self.reply(value, evidence, first) {
                 break;
             }
@@ -241,7 +244,8 @@ impl<T: Send + 'static> Run<T> {
             let tracked = self.track(&text);
             let evaluated = distributed::run(plan, &self.space_of_next(&space), finish).await;
             let (pieces, value) = evaluated.inspect_err(|error| tracked.fail(error))?;
-            let Totals { evidence, fetched_bytes, .. } = std::mem::take(&mut *space.totals.lock());
+            let PieceTotals { evidence, fetched_bytes, .. } =
+                std::mem::take(&mut *space.totals.lock());
             let is_small = pieces == 1 && fetched_bytes < small_bytes_max;
             self.batch.parsed.set_small(self.key_of(&text), is_small);
             bytes += fetched_bytes;
@@ -262,13 +266,13 @@ impl<T: Send + 'static> Run<T> {
     fn reply(&mut self, value: T, evidence: Evidence, first: Instant) -> bool {
         let now = Instant::now();
         let notices = self.pipeline.context.slot.take_notices();
-        let notice = notices.with(Effect::Warn, Reader::Rule).next_back().cloned();
+        let notice = notices.with(NoticeEffect::Warn, ReaderKind::Rule).next_back().cloned();
         let punctuality = evidence.punctuality();
         let awaited_ms = self.batch.time_ms.saturating_sub(self.batch.wait_ms);
         let is_late = punctuality.due_ms() >= Some(awaited_ms) || punctuality.has_gap;
         let took = now - std::mem::replace(&mut self.replied, now);
         let found = Ok((value, punctuality));
-        self.replies.lock().push(Reply { found, notice, began: self.began, took });
+        self.replies.lock().push(RuleReply { found, notice, began: self.began, took });
         !is_late && now - first <= BATCH_TIME_MAX
     }
 

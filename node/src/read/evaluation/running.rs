@@ -8,10 +8,10 @@ use std::time::Duration;
 use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceError, Timings};
 use tokio::time::{Instant, timeout_at};
 
-use super::workspace::{QuerySpace, Settings};
+use super::workspace::{PieceSettings, QuerySpace};
 use super::{QueryParts, distributed};
 use crate::metrics::Reason;
-use crate::read::context::notices::{Effect, Notices, Reader};
+use crate::read::context::notices::{NoticeEffect, Notices, ReaderKind};
 use crate::read::context::{Notice, QuerySlot, ReadError, ReaderRequest, Selectors, TimeRange};
 use crate::read::select::{Pipeline, stored_selections};
 use crate::tracking::Tracked;
@@ -83,7 +83,7 @@ pub struct RunningQuery<'a> {
     pub(crate) parts: &'a QueryParts,
     pub(crate) pipeline: Pipeline,
     pub(crate) engine: EngineOptions,
-    pub(crate) settings: Settings,
+    pub(crate) settings: PieceSettings,
     pub(crate) arrived: Instant,
     /// When the query got its slot.
     pub(crate) began: Instant,
@@ -140,7 +140,7 @@ impl RunningQuery<'_> {
             slot.count_costs();
             self.pipeline.context.sources.views.view()
         });
-        let reader = Reader::Query;
+        let reader = ReaderKind::Query;
         let finish = move |mut result: QueryResult| {
             let mut notices = slot.notices();
             review(&mut notices);
@@ -164,7 +164,7 @@ impl RunningQuery<'_> {
         let former = self.parts.sources.bucket.as_ref().and_then(|it| it.unrestored_cluster());
         self.slot().note(former.map(|cluster| Notice::NotRestored { cluster }));
         let notices = self.slot().notices();
-        notices.with(Effect::Warn, Reader::Query).map(ToString::to_string).collect()
+        notices.with(NoticeEffect::Warn, ReaderKind::Query).map(ToString::to_string).collect()
     }
 
     /// A selector as matchers on stored labels. A series must match all matchers of one list.

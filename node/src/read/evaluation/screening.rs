@@ -14,15 +14,15 @@ use crate::tracking::reads::Reads;
 const ROUNDING_MS: i64 = 3_600_000;
 
 /// What policies look at, apart from the Grafana panel.
-struct Shape {
+struct QueryShape {
     texts: Vec<String>,
     normal: String,
     length_ms: i64,
     range_ms: Option<[i64; 3]>,
 }
 
-impl Shape {
-    fn of_plan(plan: &Plan, times: QueryTimes, lookback_ms: i64) -> Shape {
+impl QueryShape {
+    fn of_plan(plan: &Plan, times: QueryTimes, lookback_ms: i64) -> QueryShape {
         let range_ms = match times {
             QueryTimes::Instant(_) => None,
             QueryTimes::Range { start_ms, end_ms, step_ms } => Some([start_ms, end_ms, step_ms]),
@@ -38,17 +38,17 @@ impl Shape {
         // A range is open at its start.
         let length_ms = length_ms.max(window_ms.saturating_add(1) / 1000 * 1000);
         let texts = vec![plan.query().trim().to_owned(), plan.expr().to_string()];
-        Shape { texts, normal: normal_text(plan.expr().clone()), length_ms, range_ms }
+        QueryShape { texts, normal: normal_text(plan.expr().clone()), length_ms, range_ms }
     }
 
     /// With `is_mimirs`, regular expressions also see the name in braces, as Mimir writes it.
-    fn of_selector(text: String, length_ms: i64, is_mimirs: bool) -> Shape {
+    fn of_selector(text: String, length_ms: i64, is_mimirs: bool) -> QueryShape {
         let expr = parse(&text).ok();
         let formatted = expr.as_ref().map_or_else(|| text.clone(), ToString::to_string);
         let normal = expr.map_or_else(|| text.clone(), normal_text);
         let mut texts = vec![text, formatted];
         texts.extend(is_mimirs.then(|| normal.clone()));
-        Shape { texts, normal, length_ms, range_ms: None }
+        QueryShape { texts, normal, length_ms, range_ms: None }
     }
 }
 
@@ -62,7 +62,8 @@ impl RunningQuery<'_> {
         if !policies.is_empty() {
             let plan = plan.clone();
             let lookback_ms = self.engine.lookback_ms;
-            self.check(policies, move || vec![Shape::of_plan(&plan, times, lookback_ms)]).await?;
+            self.check(policies, move || vec![QueryShape::of_plan(&plan, times, lookback_ms)])
+                .await?;
         }
         self.record_reads(plan.requests().iter().map(|request| &request.matchers));
         Ok(())
@@ -118,14 +119,14 @@ impl RunningQuery<'_> {
         let is_remote_read = self.tracked.as_ref().is_some_and(|it| it.origin().api == "read");
         let texts = texts.to_vec();
         let shapes =
-            texts.into_iter().map(move |it| Shape::of_selector(it, length_ms, is_remote_read));
+            texts.into_iter().map(move |it| QueryShape::of_selector(it, length_ms, is_remote_read));
         self.check(policies, move || shapes.collect()).await
     }
 
     async fn check(
         &self,
         policies: Vec<QueryPolicy>,
-        shapes: impl FnOnce() -> Vec<Shape> + Send + 'static,
+        shapes: impl FnOnce() -> Vec<QueryShape> + Send + 'static,
     ) -> Result<(), QuerierError> {
         let (dashboard, panel) = self.tracked.as_ref().map_or(("", ""), |it| it.origin().panel());
         let [dashboard, panel] = [dashboard, panel].map(str::to_owned);

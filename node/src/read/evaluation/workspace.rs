@@ -17,7 +17,7 @@ use storage::{Selection, StorageError};
 use tokio::time::{Instant, sleep};
 
 use super::QuerierError;
-use super::distributed::Distributor;
+use super::distributed::PartSender;
 use super::late::{DueTimes, Evidence, RuleRead};
 use super::queryable::select_noting;
 use super::rule_queries::view::{RuleView, times_read_for};
@@ -32,26 +32,26 @@ const ABANDON_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What holds for all pieces of a query.
 #[derive(Clone)]
-pub(crate) struct Settings {
+pub(crate) struct PieceSettings {
     pub blocking: Blocking,
     pub splitting: Splitting,
     /// The tenant's `max_fetched_chunk_bytes_per_query`.
     pub fetched_bytes_max: u64,
     pub rule: Option<RuleRead>,
     /// `None` if it is evaluated on this node alone.
-    pub distributor: Option<Arc<Distributor>>,
+    pub distributor: Option<Arc<PartSender>>,
 }
 
 /// What the pieces of a query add up to.
 #[derive(Default)]
-pub(crate) struct Totals {
+pub(crate) struct PieceTotals {
     pub fetched_bytes: u64,
     pub evidence: Evidence,
     computed: Duration,
     computing_since: Option<Instant>,
 }
 
-impl Totals {
+impl PieceTotals {
     /// The time that the evaluation has taken so far, without reading.
     pub(crate) fn evaluation(&self) -> Duration {
         self.computed + self.computing_since.map_or(Duration::ZERO, |since| since.elapsed())
@@ -62,8 +62,8 @@ impl Totals {
 #[derive(Clone)]
 pub(crate) struct QuerySpace {
     pub pipeline: Arc<Pipeline>,
-    pub settings: Arc<Settings>,
-    pub totals: Arc<Mutex<Totals>>,
+    pub settings: Arc<PieceSettings>,
+    pub totals: Arc<Mutex<PieceTotals>>,
     /// The bytes that the workspace around it had left.
     room: u64,
     /// The budget of the whole query, and the time that it had left.
@@ -72,7 +72,7 @@ pub(crate) struct QuerySpace {
 }
 
 impl QuerySpace {
-    pub(crate) fn new(pipeline: Pipeline, settings: Settings) -> QuerySpace {
+    pub(crate) fn new(pipeline: Pipeline, settings: PieceSettings) -> QuerySpace {
         let ReadContext { slot, deadline, .. } = &pipeline.context;
         QuerySpace {
             room: slot.budget.limit(),
@@ -103,7 +103,7 @@ impl QuerySpace {
     /// The same space for the query of a rule that watches these series.
     pub(crate) fn watching(&self, watched: Arc<DueTimes>) -> QuerySpace {
         let rule = self.settings.rule.clone().map(|rule| RuleRead { watched, ..rule });
-        let settings = Settings { rule, ..Settings::clone(&self.settings) };
+        let settings = PieceSettings { rule, ..PieceSettings::clone(&self.settings) };
         QuerySpace { settings: settings.into(), ..self.clone() }
     }
 
@@ -293,7 +293,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_sources_of_the_last_piece_have_as_much_time_as_those_of_the_first() {
-        let settings = Settings {
+        let settings = PieceSettings {
             blocking: Blocking::inline(),
             splitting: Splitting::IfNeeded,
             fetched_bytes_max: u64::MAX,

@@ -24,7 +24,7 @@ mod dividing;
 use dividing::divide;
 
 /// For each tenant, the deleted ranges of the series that a read has lost or trimmed.
-type Changed = Vec<(TenantName, BTreeSet<(i64, i64)>)>;
+type HiddenRanges = Vec<(TenantName, BTreeSet<(i64, i64)>)>;
 
 pub(crate) struct WithoutDeleted<S>(pub S);
 
@@ -63,7 +63,7 @@ impl<S: Stage> WithoutDeleted<S> {
         context: &ReadContext,
         selection: &Selection,
         effect: Effect,
-    ) -> Result<(Fetched<PackedSeries>, Changed), ReadError> {
+    ) -> Result<(Fetched<PackedSeries>, HiddenRanges), ReadError> {
         // Before the read: a deletion may be done by its end, and have left what was read.
         let tombstones = tombstones(context, selection, effect);
         let unlisted = unlisted_correction(context, selection, &tombstones)?;
@@ -78,7 +78,7 @@ impl<S: Stage> WithoutDeleted<S> {
         }
         tombstones.retain(|(tenant, own)| parts.iter().any(|part| part.may_match(tenant, own)));
         let (mut parts, changed) = if tombstones.is_empty() {
-            (parts, Changed::new())
+            (parts, HiddenRanges::new())
         } else if context.slot.may_compute_inline(parts.iter().map(PackedSeries::len).sum()) {
             hide(parts, &tombstones, selection)?
         } else {
@@ -223,8 +223,8 @@ fn hide(
     mut parts: Vec<PackedSeries>,
     tombstones: &[(TenantName, Arc<Tombstones>)],
     selection: &Selection,
-) -> Result<(Vec<PackedSeries>, Changed), ReadError> {
-    let mut changed = Changed::new();
+) -> Result<(Vec<PackedSeries>, HiddenRanges), ReadError> {
+    let mut changed = HiddenRanges::new();
     for (tenant, own) in tombstones {
         let mut ranges = BTreeSet::new();
         for part in &mut parts {

@@ -34,10 +34,10 @@ use crate::read::context::{
 use crate::read::sources::server::names_or_values;
 use asking::{BucketQuestion, ReplicaSet};
 
-pub(crate) struct Replicas;
+pub(crate) struct FromReplicas;
 
 #[async_trait]
-impl Stage for Replicas {
+impl Stage for FromReplicas {
     async fn series(&self, context: &ReadContext, selection: &Selection) -> SeriesResult {
         let set = ReplicaSet::of(context);
         let selection = set.without_mixed_sources(selection);

@@ -21,7 +21,7 @@ use crate::read::select::read_heads;
 /// Memory of an id, and of a label or tenant beside its text, in tables that are growing.
 const ID_BYTES: usize = 56;
 const ENTRY_BYTES: usize = 192;
-/// Each has a bit in [`Sieve`].
+/// Each has a bit in [`MatcherSieve`].
 const MATCHERS_MAX: usize = 64;
 
 /// A name with its count.
@@ -52,7 +52,7 @@ pub struct Cardinality {
 }
 
 #[derive(Default)]
-struct Tally {
+struct SeriesTally {
     /// Only the series that match all of these count.
     matchers: Vec<Matcher>,
     ids: KeyedMap<u128, ()>,
@@ -75,16 +75,16 @@ struct Addition<'p> {
 
 /// Applies matchers to the series of a page, with one bit for each matcher.
 #[derive(Default)]
-struct Sieve {
+struct MatcherSieve {
     /// The matchers that a series without labels fails.
     failed: u64,
     /// For each label of the page, those whose result it reverses.
     reversed: Vec<u64>,
 }
 
-impl Sieve {
-    fn of(page: &HeadPage, matchers: &[Matcher]) -> Sieve {
-        let mut sieve = Sieve { failed: 0, reversed: vec![0; page.pairs.len()] };
+impl MatcherSieve {
+    fn of(page: &HeadPage, matchers: &[Matcher]) -> MatcherSieve {
+        let mut sieve = MatcherSieve { failed: 0, reversed: vec![0; page.pairs.len()] };
         for (bit, matcher) in matchers.iter().enumerate() {
             let matches_empty = matcher.matches_empty();
             sieve.failed |= u64::from(!matches_empty) << bit;
@@ -104,12 +104,12 @@ impl Sieve {
     }
 }
 
-impl PageSink for Tally {
+impl PageSink for SeriesTally {
     /// Counts the new series of a page. After an error the tally is as it was: another node may
     /// bring the same series.
     fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
         let mut new = Addition { pairs: vec![0; page.pairs.len()], ..Addition::default() };
-        let sieve = Sieve::of(page, &self.matchers);
+        let sieve = MatcherSieve::of(page, &self.matchers);
         for group in &page.groups {
             self.find_new(group, &sieve, &mut new).ok_or_else(invalid_page)?;
         }
@@ -144,12 +144,12 @@ impl PageSink for Tally {
     }
 }
 
-impl Tally {
+impl SeriesTally {
     /// `None` if the columns of the group do not fit together.
     fn find_new<'p>(
         &self,
         group: &'p HeadGroup,
-        sieve: &Sieve,
+        sieve: &MatcherSieve,
         new: &mut Addition<'p>,
     ) -> Option<()> {
         let before = new.ids.len();
@@ -261,7 +261,7 @@ pub(crate) async fn count(
     if matchers.len() > MATCHERS_MAX {
         return Err(ReadError::Limit(format!("the selector has over {MATCHERS_MAX} matchers")));
     }
-    let tally = Arc::new(Mutex::new(Tally { matchers, ..Tally::default() }));
+    let tally = Arc::new(Mutex::new(SeriesTally { matchers, ..SeriesTally::default() }));
     let warnings = read_heads(context, &tenants, tally.clone()).await?;
     let budget = context.slot.budget.clone();
     let items = context.compute(move || tally.lock().top(limit, &budget)).await??;
@@ -302,7 +302,7 @@ mod tests {
             (r#"{job=~".+"}"#, 4),
         ] {
             let matchers = crate::read::selectors_of(selector).unwrap();
-            let mut tally = Tally { matchers: matchers.concat(), ..Tally::default() };
+            let mut tally = SeriesTally { matchers: matchers.concat(), ..SeriesTally::default() };
             let all = page(&[(1, "x"), (2, "y"), (3, "y"), (4, "w")]);
             tally.add(&all, &Budget::new(u64::MAX)).unwrap();
             assert_eq!(tally.ids.len(), series, "{selector}");
@@ -312,7 +312,7 @@ mod tests {
     #[test]
     fn copies_count_once_and_a_failed_page_counts_nothing() {
         let budget = Budget::new(u64::MAX);
-        let mut tally = Tally::default();
+        let mut tally = SeriesTally::default();
         tally.add(&page(&[(1, "x"), (2, "y")]), &budget).unwrap();
         let second = page(&[(2, "y"), (3, "y"), (4, "w")]);
         assert!(matches!(tally.add(&second, &Budget::new(9)), Err(ReadError::Limit(_))));

@@ -11,7 +11,7 @@ use storage::head::exemplars_in;
 
 use crate::read::context::{Budget, Found, ReadError, Selectors, TimeRange};
 use crate::read::evaluation::{QuerierError, RunningQuery};
-use crate::read::merge::Merged;
+use crate::read::merge::MergedSeries;
 use crate::read::select::{MergedRead, PairEnds, Pipeline, notices_of_state};
 
 /// Memory of an exemplar in an answer and in its text, beside labels.
@@ -86,7 +86,7 @@ async fn exemplars(
 }
 
 fn read_series(
-    merged: &Merged,
+    merged: &MergedSeries,
     index: usize,
     names: &Interner,
     budget: &Budget,

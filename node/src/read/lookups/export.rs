@@ -14,9 +14,9 @@ use query::{Aggregate, Columns, Dictionary, Interner, PairId};
 use storage::Selection;
 
 use crate::read::context::{Found, Notice, QuerySlot, ReadError, Selectors, TimeRange};
-use crate::read::decode::samples::Wanted;
+use crate::read::decode::samples::SampleSpec;
 use crate::read::evaluation::{QuerierError, RunningQuery};
-use crate::read::merge::Merged;
+use crate::read::merge::MergedSeries;
 use crate::read::select::{MergedRead, PairEnds};
 
 pub use chunks::ChunkForm;
@@ -64,14 +64,14 @@ impl ExportRequest {
 
 /// The series of an answer.
 pub struct Export {
-    merged: Merged,
+    merged: MergedSeries,
     names: Interner,
     /// In the order of the labels that they show.
-    entries: Vec<Entry>,
+    entries: Vec<ExportEntry>,
     /// The label of deltas, if any series has it.
     delta: Option<PairId>,
     hidden_name: Option<String>,
-    wanted: Wanted,
+    wanted: SampleSpec,
     takes_counters: bool,
     mixes_aggregates: bool,
     slot: Arc<QuerySlot>,
@@ -83,8 +83,8 @@ pub struct Export {
 }
 
 #[derive(Clone, Copy)]
-struct Entry {
-    /// Its number in [`Merged`].
+struct ExportEntry {
+    /// Its number in [`MergedSeries`].
     index: usize,
     is_delta: bool,
     /// Whether the total of deltas keeps its mark, since a cumulative series has the same labels.
@@ -95,7 +95,7 @@ struct Entry {
 #[derive(Clone, Copy)]
 pub struct ExportedSeries<'e> {
     export: &'e Export,
-    entry: Entry,
+    entry: ExportEntry,
 }
 
 impl RunningQuery<'_> {
@@ -134,7 +134,7 @@ impl RunningQuery<'_> {
                 names,
                 entries: Vec::new(),
                 hidden_name,
-                wanted: Wanted { times, aggregate, resolution_max_ms },
+                wanted: SampleSpec { times, aggregate, resolution_max_ms },
                 takes_counters: request.takes_counters,
                 mixes_aggregates: request.mixes_aggregates,
                 slot,
@@ -173,11 +173,11 @@ impl Export {
         self.wanted.aggregate == Aggregate::Counter
     }
 
-    fn sorted_entries(&self) -> Vec<Entry> {
+    fn sorted_entries(&self) -> Vec<ExportEntry> {
         let ranks = self.names.ranks();
         let mut entries = Vec::from_iter((0..self.merged.len()).map(|index| {
             let is_delta = self.delta.is_some() && self.merged.is_delta(index);
-            Entry { index, is_delta, is_marked: false }
+            ExportEntry { index, is_delta, is_marked: false }
         }));
         self.sort(&mut entries, &ranks);
         if !entries.iter().any(|entry| entry.is_delta) {
@@ -192,14 +192,14 @@ impl Export {
         entries
     }
 
-    fn sort(&self, entries: &mut [Entry], ranks: &[u32]) {
+    fn sort(&self, entries: &mut [ExportEntry], ranks: &[u32]) {
         entries.sort_by(|a, b| {
             let [a, b] = [a, b].map(|entry| self.shown(*entry).map(|pair| ranks[pair as usize]));
             a.cmp(b)
         });
     }
 
-    fn shown(&self, entry: Entry) -> impl Iterator<Item = PairId> + Clone {
+    fn shown(&self, entry: ExportEntry) -> impl Iterator<Item = PairId> + Clone {
         self.merged.pairs(entry.index).iter().copied().filter(move |pair| {
             (Some(*pair) != self.delta || entry.is_marked)
                 && self.hidden_name.as_ref().is_none_or(|name| name != self.names.pair(*pair).0)

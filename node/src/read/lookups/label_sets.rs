@@ -4,14 +4,14 @@ use proto::Labels;
 use query::{Interner, PairId};
 
 use crate::read::context::{Budget, ReadError};
-use crate::read::merge::Merged;
+use crate::read::merge::MergedSeries;
 
 /// Room for the end of an answer, so that a large one is not copied for it.
 const END_BYTES: usize = 1 << 10;
 
 /// Label sets that share their pairs.
 pub(crate) struct LabelSets {
-    merged: Merged,
+    merged: MergedSeries,
     names: Interner,
     /// Numbers of the series, sorted by their labels.
     order: Vec<usize>,
@@ -19,7 +19,7 @@ pub(crate) struct LabelSets {
 
 impl LabelSets {
     /// `names` is the dictionary of `merged`.
-    pub(crate) fn sorted(merged: Merged, names: Interner) -> LabelSets {
+    pub(crate) fn sorted(merged: MergedSeries, names: Interner) -> LabelSets {
         let ranks = names.ranks();
         let ranks_of = |index: usize| merged.pairs(index).iter().map(|pair| ranks[*pair as usize]);
         let mut order: Vec<usize> = (0..merged.len()).collect();

@@ -17,7 +17,7 @@ use crate::read::select::read_heads;
 
 mod estimate;
 
-pub(crate) use estimate::{Estimate, PairLabel};
+pub(crate) use estimate::{PairLabel, PairSaving};
 
 /// The labels that may name a pair: Mimir's default, and that of the Prometheus Operator.
 const PAIR_LABELS: [&str; 2] = ["cluster", "prometheus"];
@@ -41,11 +41,11 @@ struct Sampled {
 }
 
 /// The series of a tenant, by hash.
-type Sample = BTreeMap<u64, Sampled>;
+type TwinSample = BTreeMap<u64, Sampled>;
 
 /// What a label of a page means here.
 #[derive(Clone, Copy)]
-enum Label<'p> {
+enum LabelKind<'p> {
     Replica(usize, &'p [u8]),
     Pair(usize, &'p [u8]),
     Other,
@@ -54,7 +54,7 @@ enum Label<'p> {
 #[derive(Default)]
 struct Sampler {
     replica_labels: Vec<String>,
-    tenants: BTreeMap<String, Sample>,
+    tenants: BTreeMap<String, TwinSample>,
     texts: BTreeSet<Arc<str>>,
 }
 
@@ -72,7 +72,7 @@ impl PageSink for Sampler {
                 for number in rest.split_off(..*length as usize).ok_or_else(invalid_page)? {
                     let (own, label) = known.get(*number as usize).ok_or_else(invalid_page)?;
                     hash = hash.wrapping_add(*own);
-                    labels.extend((!matches!(label, Label::Other)).then_some(*label));
+                    labels.extend((!matches!(label, LabelKind::Other)).then_some(*label));
                 }
                 bytes += self.add_series(&group.tenant, hash, &labels);
             }
@@ -83,17 +83,20 @@ impl PageSink for Sampler {
 
 impl Sampler {
     /// What a label adds to the hash of a series, and what it means.
-    fn label_of<'p>(&self, pair: &'p [u8]) -> Option<(u64, Label<'p>)> {
+    fn label_of<'p>(&self, pair: &'p [u8]) -> Option<(u64, LabelKind<'p>)> {
         let ([name, value], _) = split_label(pair)?;
         if let Some(at) = self.replica_labels.iter().position(|it| it.as_bytes() == name) {
-            return Some((0, Label::Replica(at, value)));
+            return Some((0, LabelKind::Replica(at, value)));
         }
         let at = PAIR_LABELS.iter().position(|it| it.as_bytes() == name);
-        Some((SeriesId::of(pair, 0).0 as u64, at.map_or(Label::Other, |at| Label::Pair(at, value))))
+        Some((
+            SeriesId::of(pair, 0).0 as u64,
+            at.map_or(LabelKind::Other, |at| LabelKind::Pair(at, value)),
+        ))
     }
 
     /// Returns the memory that it has taken.
-    fn add_series(&mut self, tenant: &str, hash: u64, labels: &[Label<'_>]) -> usize {
+    fn add_series(&mut self, tenant: &str, hash: u64, labels: &[LabelKind<'_>]) -> usize {
         let Sampler { tenants, texts, .. } = self;
         let sample = match tenants.get_mut(tenant) {
             Some(sample) => sample,
@@ -108,11 +111,11 @@ impl Sampler {
         let mut server = None;
         for label in labels {
             match *label {
-                Label::Replica(at, value) => server = server.or(Some((at, value))),
-                Label::Pair(at, value) => {
+                LabelKind::Replica(at, value) => server = server.or(Some((at, value))),
+                LabelKind::Pair(at, value) => {
                     series.pair_names[at] = Some(shared(texts, value, &mut bytes));
                 }
-                Label::Other => {}
+                LabelKind::Other => {}
             }
         }
         series.is_unlabeled |= server.is_none();
@@ -130,9 +133,9 @@ impl Sampler {
     }
 
     /// Has only the tenants that store some series twice.
-    fn estimates(&self) -> BTreeMap<String, Estimate> {
+    fn estimates(&self) -> BTreeMap<String, PairSaving> {
         let each = self.tenants.iter().filter_map(|(tenant, sample)| {
-            Some((tenant.clone(), Estimate::of(sample, &self.replica_labels)?))
+            Some((tenant.clone(), PairSaving::of(sample, &self.replica_labels)?))
         });
         each.collect()
     }
@@ -150,7 +153,7 @@ fn shared(texts: &mut BTreeSet<Arc<str>>, text: &[u8], bytes: &mut usize) -> Arc
 
 impl RunningQuery<'_> {
     /// What each of the reader's tenants would save if it stored its HA pairs once.
-    pub(crate) async fn twins(&self) -> Result<Found<BTreeMap<String, Estimate>>, QuerierError> {
+    pub(crate) async fn twins(&self) -> Result<Found<BTreeMap<String, PairSaving>>, QuerierError> {
         let context = &self.pipeline.context;
         context.check_unrestricted()?;
         let replica_labels = self.parts.settings.replica_labels.clone();

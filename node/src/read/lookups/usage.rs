@@ -12,7 +12,7 @@ use storage::Selection;
 use crate::read::context::{Budget, Notice, PageSink, ReadError, TimeRange, invalid_page};
 use crate::read::evaluation::{QuerierError, RunningQuery};
 use crate::read::select::{read_heads, stored_selections};
-use crate::read::sources::usage::{Amount, Sums, UsageQuestion};
+use crate::read::sources::usage::{UsageAmount, UsageQuestion, UsageSums};
 
 /// Memory of a series' id in a table that is growing.
 const ID_BYTES: usize = 56;
@@ -24,14 +24,14 @@ struct ActiveSeries {
     ids: KeyedMap<[u64; 2], ()>,
     /// The ids are freed before the blocks are read.
     ids_budget: Budget,
-    sums: Sums,
+    sums: UsageSums,
 }
 
 impl PageSink for ActiveSeries {
     fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
         let pairs = page.pairs.iter().map(|pair| Some(split_label(pair)?.0));
         let pairs: Vec<_> = pairs.collect::<Option<_>>().ok_or_else(invalid_page)?;
-        let one = Amount { active_series: 1, ..Amount::default() };
+        let one = UsageAmount { active_series: 1, ..UsageAmount::default() };
         let mut labels = Vec::new();
         for group in &page.groups {
             let grouping = self.question.grouping(&self.selections, &group.tenant);
@@ -64,8 +64,8 @@ impl RunningQuery<'_> {
         matchers: &[Matcher],
         label: Option<String>,
         times: TimeRange,
-        stored: impl AsyncFnOnce(UsageQuestion) -> Result<Sums, ReadError>,
-    ) -> Result<(Sums, BTreeSet<String>), QuerierError> {
+        stored: impl AsyncFnOnce(UsageQuestion) -> Result<UsageSums, ReadError>,
+    ) -> Result<(UsageSums, BTreeSet<String>), QuerierError> {
         let context = &self.pipeline.context;
         let budget = context.slot.budget.clone();
         let shown = context.selection(matchers, times);
@@ -76,7 +76,7 @@ impl RunningQuery<'_> {
             selections,
             ids: KeyedMap::default(),
             ids_budget: budget.part(),
-            sums: Sums::default(),
+            sums: UsageSums::default(),
         }));
         // First, because it fails on a node that may not know what is deleted.
         let warnings = self.read(read_heads(context, &shown.tenants, sink.clone())).await?;

@@ -10,13 +10,13 @@ use proto::maps::FixedHasher;
 use query::{Aggregate, Columns, Interner, Workers};
 use storage::ChunkView;
 
-use super::Merged;
+use super::MergedSeries;
 use super::placing::ITEM_SERIES;
 use crate::read::context::{MERGED_AT_ONCE_MAX, ReadError, TimeRange};
 use crate::read::decode::ha_pairs::LOOKBACK_MS;
-use crate::read::decode::ha_pairs::ends::{Copies, Family, SERVERS_MAX};
+use crate::read::decode::ha_pairs::ends::{Copies, PairFamily, SERVERS_MAX};
 use crate::read::decode::samples::{
-    Wanted, decode, follow_with_ends, has_marker, read_each, read_steady,
+    SampleSpec, decode, follow_with_ends, has_marker, read_each, read_steady,
 };
 
 /// Together with the tenant, these labels name a target.
@@ -30,7 +30,7 @@ const FAMILY_BYTES: usize = 640;
 
 /// The read that is surveyed.
 #[derive(Clone, Copy)]
-pub struct Extent {
+pub struct SurveyExtent {
     pub times: TimeRange,
     pub latest_only: bool,
     /// Whether other pieces of the query may have the successors of its series.
@@ -45,11 +45,11 @@ struct FamilyId {
 }
 
 /// What the series of a read show about each other.
-pub struct Survey {
-    extent: Extent,
+pub struct PairSurvey {
+    extent: SurveyExtent,
     /// The series that begin, or have a stale marker, by their index.
     changing: BTreeMap<usize, FamilyId>,
-    families: BTreeMap<FamilyId, Family>,
+    families: BTreeMap<FamilyId, PairFamily>,
     newest_ms: i64,
     /// The times for which the read itself has too little evidence.
     pub disputed_times: Option<TimeRange>,
@@ -62,25 +62,25 @@ pub struct Survey {
 /// What one changing series shows.
 struct Finding {
     index: usize,
-    family: Family,
+    family: PairFamily,
     disputed_times: Option<TimeRange>,
 }
 
-impl Survey {
+impl PairSurvey {
     /// Whether the other series of the disputed metrics may tell more than `up` has.
     pub fn needs_siblings(&self) -> bool {
         self.extent.is_piece || !self.targets_without_up.is_empty()
     }
 
     /// Adds the evidence of a wider read.
-    pub fn add(&mut self, wider: Survey) {
+    pub fn add(&mut self, wider: PairSurvey) {
         for (id, more) in wider.families {
             self.families.entry(id).and_modify(|family| family.add(more));
         }
     }
 
     /// Learns from the series `up` which scrapes have failed, or follow a restart.
-    pub fn add_up(&mut self, up: &Merged, names: &Interner) -> Result<(), ReadError> {
+    pub fn add_up(&mut self, up: &MergedSeries, names: &Interner) -> Result<(), ReadError> {
         for index in (0..up.len()).filter(|index| up.is_comparable(*index)) {
             let target = up.family_of(index, names).target;
             self.targets_without_up.remove(&target);
@@ -94,7 +94,12 @@ impl Survey {
         Ok(())
     }
 
-    fn record(&mut self, found: Finding, all: &Merged, names: &Interner) -> Result<(), ReadError> {
+    fn record(
+        &mut self,
+        found: Finding,
+        all: &MergedSeries,
+        names: &Interner,
+    ) -> Result<(), ReadError> {
         let id = all.family_of(found.index, names);
         self.changing.insert(found.index, id);
         let bytes = if self.families.contains_key(&id) { ENTRY_BYTES } else { FAMILY_BYTES };
@@ -121,9 +126,9 @@ fn widen(all: &mut Option<TimeRange>, more: TimeRange) {
     all.end_ms = all.end_ms.max(more.end_ms);
 }
 
-impl Merged {
+impl MergedSeries {
     /// Whether the series may be those of an HA pair.
-    pub fn may_have_pairs(&self, extent: Extent) -> bool {
+    pub fn may_have_pairs(&self, extent: SurveyExtent) -> bool {
         // A small piece may happen to have the series of only one server.
         let is_chance = extent.is_piece && self.len() <= MERGED_AT_ONCE_MAX;
         self.servers.len() > 1
@@ -136,13 +141,13 @@ impl Merged {
     /// A chunk is damaged, or the query was canceled or lacks memory.
     pub fn survey_pairs(
         &self,
-        extent: Extent,
+        extent: SurveyExtent,
         names: &Interner,
         workers: Workers,
-    ) -> Result<Survey, ReadError> {
+    ) -> Result<PairSurvey, ReadError> {
         let chunks = (0..self.len()).flat_map(|index| self.all_chunks(index));
         let newest_ms = chunks.map(|chunk| chunk.max_ms).max().unwrap_or(i64::MIN);
-        let mut survey = Survey {
+        let mut survey = PairSurvey {
             extent,
             changing: BTreeMap::new(),
             families: BTreeMap::new(),
@@ -166,7 +171,7 @@ impl Merged {
     fn find(
         &self,
         series: Range<usize>,
-        extent: Extent,
+        extent: SurveyExtent,
     ) -> Result<(Vec<Finding>, storage::Budget), ReadError> {
         let TimeRange { start_ms, end_ms } = extent.times;
         let needed_ms = if extent.latest_only { end_ms } else { start_ms };
@@ -233,9 +238,9 @@ impl Merged {
     /// Appends the samples of a series that the survey has covered.
     pub(super) fn read_surveyed(
         &self,
-        survey: &Survey,
+        survey: &PairSurvey,
         index: usize,
-        wanted: &Wanted,
+        wanted: &SampleSpec,
         columns: &mut Columns,
     ) -> Result<(), ReadError> {
         let Some(id) = survey.changing.get(&index) else {
@@ -262,11 +267,11 @@ impl Merged {
         times: TimeRange,
         aggregate: Aggregate,
     ) -> Result<Vec<Columns>, ReadError> {
-        let wanted = Wanted { times: with_lookahead(times), aggregate, resolution_max_ms: 0 };
+        let wanted = SampleSpec { times: with_lookahead(times), aggregate, resolution_max_ms: 0 };
         read_each(&self.replicas(index), &wanted, &self.slot)
     }
 
-    /// In the order of [`Merged::replicas`].
+    /// In the order of [`MergedSeries::replicas`].
     fn servers_of(&self, index: usize) -> Vec<u64> {
         let each = self.copies(index).map(|copy| self.servers[copy.dropped as usize]);
         let mut servers = Vec::from_iter(each);

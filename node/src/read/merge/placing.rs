@@ -18,13 +18,13 @@ pub(super) const ITEM_SERIES: usize = 1024;
 #[derive(Clone, Copy)]
 struct Translated {
     pair: PairId,
-    role: Role,
+    role: LabelRole,
     /// How many of the added labels have a name before its own.
     added_before: u32,
 }
 
 #[derive(Clone, Copy)]
-enum Role {
+enum LabelRole {
     Kept,
     /// It has the name of an external label, and stays in its place.
     Overriding,
@@ -38,11 +38,11 @@ pub(super) struct Placing<'p> {
     parts: &'p [PackedSeries],
     /// The pairs of each part, by their numbers there.
     translated: Vec<Vec<Translated>>,
-    items: Vec<Item>,
+    items: Vec<PlacingItem>,
 }
 
 /// Some series of one group.
-struct Item {
+struct PlacingItem {
     part: usize,
     group: usize,
     /// The tenant's label and the external ones, sorted by name.
@@ -51,7 +51,7 @@ struct Item {
 }
 
 /// The labels that the answer shows for some series of one group.
-pub(super) struct Placed {
+pub(super) struct PlacedLabels {
     pub part: u32,
     pub group: u32,
     /// Index of the first series.
@@ -90,7 +90,7 @@ impl<'p> Placing<'p> {
                 items.extend((0..of.len()).step_by(ITEM_SERIES).map(|start| {
                     let series = start..(start + ITEM_SERIES).min(of.len());
                     let added = [&external[..tenant_at], tenant, &external[tenant_at..]].concat();
-                    Item { part, group, added, series }
+                    PlacingItem { part, group, added, series }
                 }));
             }
         }
@@ -101,12 +101,12 @@ impl<'p> Placing<'p> {
         self.items.len()
     }
 
-    pub(super) fn place(&self, item: usize) -> Placed {
-        let Item { part, group, ref added, ref series } = self.items[item];
+    pub(super) fn place(&self, item: usize) -> PlacedLabels {
+        let PlacingItem { part, group, ref added, ref series } = self.items[item];
         let of = &self.parts[part].groups()[group];
         let translated = &self.translated[part];
         let room = series.len() * (of.numbers(series.start).len() + added.len());
-        let mut placed = Placed {
+        let mut placed = PlacedLabels {
             part: part as u32,
             group: group as u32,
             first: series.start,
@@ -120,7 +120,7 @@ impl<'p> Placing<'p> {
     }
 }
 
-impl Placed {
+impl PlacedLabels {
     /// Adds the labels of a series. The `added` ones go where their names belong.
     fn add(&mut self, numbers: &[u32], translated: &[Translated], added: &[PairId]) {
         proto::throttle::point();
@@ -137,11 +137,11 @@ impl Placed {
                 next += 1;
             }
             match role {
-                Role::Kept | Role::Overriding => put(pair),
-                Role::SentTenant => self.sent_tenants.push((self.series.len(), pair)),
-                Role::Dropped => self.dropped.push((self.series.len(), pair)),
+                LabelRole::Kept | LabelRole::Overriding => put(pair),
+                LabelRole::SentTenant => self.sent_tenants.push((self.series.len(), pair)),
+                LabelRole::Dropped => self.dropped.push((self.series.len(), pair)),
             }
-            next += usize::from(matches!(role, Role::Overriding));
+            next += usize::from(matches!(role, LabelRole::Overriding));
         }
         added[next..].iter().copied().for_each(put);
         let unused = free.len();
@@ -160,20 +160,20 @@ fn translate(
     let tenant = tenant.filter(|_| !rules.keeps_own_name);
     let mut translated = Vec::with_capacity(packed.pairs().len());
     // Most pairs have one of a few names, such as `pod` and `instance`.
-    let mut recent: [(&str, NameId, Role, u32); 8] = [("", 0, Role::Kept, 0); 8];
+    let mut recent: [(&str, NameId, LabelRole, u32); 8] = [("", 0, LabelRole::Kept, 0); 8];
     let mut oldest = (0..recent.len()).cycle();
     for (name, value) in packed.pairs().texts() {
         proto::throttle::point();
         let at = recent.iter().position(|known| known.0 == name).unwrap_or_else(|| {
             let added_before = added_names.partition_point(|added| *added < name);
             let role = if name == rules.tenant_label && !rules.hides_tenant {
-                Role::SentTenant
+                LabelRole::SentTenant
             } else if rules.is_replica(name) {
-                Role::Dropped
+                LabelRole::Dropped
             } else if added_names.get(added_before) == Some(&name) {
-                Role::Overriding
+                LabelRole::Overriding
             } else {
-                Role::Kept
+                LabelRole::Kept
             };
             let at = oldest.next().unwrap_or(0);
             recent[at] = (name, names.intern_name(name), role, added_before as u32);
@@ -181,7 +181,7 @@ fn translate(
         });
         let (_, id, mut role, added_before) = recent[at];
         if rules.hides_tenant && name == rules.tenant_label && tenant == Some(value) {
-            role = Role::Dropped;
+            role = LabelRole::Dropped;
         }
         translated.push(Translated { pair: names.intern_value(id, value), role, added_before });
     }

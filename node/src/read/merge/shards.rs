@@ -12,7 +12,7 @@ use storage::head::ENCODING_EXEMPLARS;
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
-use super::{Copy, Merged};
+use super::{Copy, MergedSeries};
 use crate::read::context::replica_labels::{FIRST_SHARD, shard_of};
 use crate::read::context::{LabelRules, Notice};
 
@@ -21,33 +21,33 @@ const HANDOVER_MS_MAX: i64 = 5 * 60_000;
 
 /// The server that a replica label names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Server<'m> {
+struct ShardServer<'m> {
     shard: &'m str,
     label: &'m str,
     value: &'m str,
 }
 
-impl<'m> Server<'m> {
-    fn of(label: &'m str, value: &'m str) -> Option<Server<'m>> {
+impl<'m> ShardServer<'m> {
+    fn of(label: &'m str, value: &'m str) -> Option<ShardServer<'m>> {
         // The nodes of a Receive have copies, whatever their names are.
-        (label != "receive_replica").then(|| Server { shard: shard_of(value), label, value })
+        (label != "receive_replica").then(|| ShardServer { shard: shard_of(value), label, value })
     }
 
-    fn hidden_in(group: &'m PackedGroup) -> impl Iterator<Item = Server<'m>> {
-        group.hidden_labels().iter().filter_map(|(name, value)| Server::of(name, value))
+    fn hidden_in(group: &'m PackedGroup) -> impl Iterator<Item = ShardServer<'m>> {
+        group.hidden_labels().iter().filter_map(|(name, value)| ShardServer::of(name, value))
     }
 }
 
 /// The times at which one shard has a series.
-struct Span<'m> {
-    server: Server<'m>,
+struct ShardSpan<'m> {
+    server: ShardServer<'m>,
     start_ms: i64,
     last: ChunkView<'m>,
 }
 
-impl Span<'_> {
+impl ShardSpan<'_> {
     /// Whether the series has only moved to a shard where it ends later.
-    fn hands_over_to(&self, next: &Span<'_>) -> bool {
+    fn hands_over_to(&self, next: &ShardSpan<'_>) -> bool {
         let overlap_ms = self.last.max_ms.saturating_sub(self.start_ms.max(next.start_ms));
         let is_long_over = next.last.max_ms.saturating_sub(self.last.max_ms) > HANDOVER_MS_MAX;
         match overlap_ms {
@@ -71,7 +71,7 @@ fn is_ended(chunk: ChunkView<'_>) -> bool {
     decoded.is_ok() && values.pop().is_some_and(proto::is_stale)
 }
 
-impl Merged {
+impl MergedSeries {
     /// Names two shards that have the same series at the same time, if there are any.
     pub(super) fn merged_shards(&self, rules: &LabelRules) -> Option<Notice> {
         if self.further.is_empty() {
@@ -80,12 +80,12 @@ impl Merged {
         // For each part, by the numbers of its label pairs.
         let servers = Vec::from_iter(self.parts.iter().map(|part| {
             let pairs = (0u32..).zip(part.pairs().texts()).filter(|(_, it)| rules.is_replica(it.0));
-            BTreeMap::from_iter(
-                pairs
-                    .filter_map(|(number, (name, value))| Some((number, Server::of(name, value)?))),
-            )
+            BTreeMap::from_iter(pairs.filter_map(|(number, (name, value))| {
+                Some((number, ShardServer::of(name, value)?))
+            }))
         }));
-        let hidden = self.parts.iter().flat_map(PackedSeries::groups).flat_map(Server::hidden_in);
+        let hidden =
+            self.parts.iter().flat_map(PackedSeries::groups).flat_map(ShardServer::hidden_in);
         let mut all = servers.iter().flat_map(BTreeMap::values).copied().chain(hidden);
         if all.all(|server| server.shard == FIRST_SHARD) {
             return None;
@@ -99,7 +99,7 @@ impl Merged {
                 let group = self.group(*copy);
                 let numbers = group.numbers(copy.index as usize).iter();
                 let own = numbers.filter_map(|it| servers[copy.part as usize].get(it)).copied();
-                if let Some(server) = own.chain(Server::hidden_in(group)).max() {
+                if let Some(server) = own.chain(ShardServer::hidden_in(group)).max() {
                     self.extend_spans(&mut spans, *copy, server);
                 }
             }
@@ -111,10 +111,15 @@ impl Merged {
         })
     }
 
-    fn extend_spans<'m>(&'m self, spans: &mut Vec<Span<'m>>, copy: Copy, server: Server<'m>) {
+    fn extend_spans<'m>(
+        &'m self,
+        spans: &mut Vec<ShardSpan<'m>>,
+        copy: Copy,
+        server: ShardServer<'m>,
+    ) {
         for chunk in self.chunks(copy).filter(|chunk| chunk.encoding != ENCODING_EXEMPLARS) {
             let Some(span) = spans.iter_mut().find(|it| it.server.shard == server.shard) else {
-                spans.push(Span { server, start_ms: chunk.min_ms, last: chunk });
+                spans.push(ShardSpan { server, start_ms: chunk.min_ms, last: chunk });
                 continue;
             };
             span.start_ms = span.start_ms.min(chunk.min_ms);

@@ -7,11 +7,11 @@ use query::{Interner, PairId};
 use storage::PackedSeries;
 use storage::packed::PackedGroup;
 
-use super::Merge;
+use super::Merger;
 use super::placing::hash_of;
 use crate::read::context::{LabelRules, Notice};
 
-impl Merge {
+impl Merger {
     /// Names a label without which a series is there a second time.
     pub(super) fn split_series(
         &self,

@@ -34,7 +34,7 @@ fn rules(replica_labels: &[&str]) -> LabelRules {
     LabelRules { tenant_label: "tenant_id".to_owned(), replica_labels, ..LabelRules::default() }
 }
 
-fn merge_all(parts: Vec<PackedSeries>, replica_labels: &[&str]) -> (Merged, Interner) {
+fn merge_all(parts: Vec<PackedSeries>, replica_labels: &[&str]) -> (MergedSeries, Interner) {
     let rules = rules(replica_labels);
     let mut names = Interner::default();
     (merge(parts, &rules, &mut names, Workers::one(), &Arc::default()).unwrap(), names)
@@ -187,8 +187,8 @@ fn labels_of(job: u8, kind: u8) -> Labels {
     Labels::from_pairs(pairs).unwrap()
 }
 
-fn wanted(times: TimeRange) -> Wanted {
-    Wanted { times, aggregate: Aggregate::Average, resolution_max_ms: 0 }
+fn wanted(times: TimeRange) -> SampleSpec {
+    SampleSpec { times, aggregate: Aggregate::Average, resolution_max_ms: 0 }
 }
 
 type Shown = BTreeMap<String, Vec<(i64, u64)>>;
@@ -332,7 +332,7 @@ fn no_delta_of_an_ha_pair_is_lost_or_counts_twice() {
     let (merged, _) = merge_all(vec![PackedSeries::pack(replicas)], &["replica"]);
     let times = TimeRange { start_ms: 0, end_ms: 99_000 };
     let mut columns = Columns::default();
-    let wanted = Wanted { aggregate: Aggregate::Counter, ..wanted(times) };
+    let wanted = SampleSpec { aggregate: Aggregate::Counter, ..wanted(times) };
     merged.read(0, &wanted, &mut columns).unwrap();
     assert_eq!(columns.values, [7.0, 5.0, 4.0, 3.0, 1.0, 0.0]);
 }

@@ -10,8 +10,8 @@ use storage::Selection;
 use super::{PairEnds, Pipeline};
 use crate::read::context::{LabelRules, ReadError, TimeRange};
 use crate::read::fetch::Stage;
-use crate::read::merge::pairs::{Extent, SELECTING_LABELS, SELECTING_VALUES_MAX};
-use crate::read::merge::{Merged, merge};
+use crate::read::merge::pairs::{SELECTING_LABELS, SELECTING_VALUES_MAX, SurveyExtent};
+use crate::read::merge::{MergedSeries, merge};
 
 /// Memory of one further read. Each piece of a large query may need one.
 const EVIDENCE_BYTES_MAX: u64 = 4 << 20;
@@ -20,13 +20,13 @@ impl Pipeline {
     /// Compares the series of HA pairs with each other, so that each ends at the right time.
     pub(super) async fn with_pair_ends(
         &self,
-        merged: Merged,
+        merged: MergedSeries,
         selection: &Selection,
         rules: &LabelRules,
         ends: PairEnds,
         dictionary: &Dictionary,
-    ) -> Result<Merged, ReadError> {
-        let extent = Extent {
+    ) -> Result<MergedSeries, ReadError> {
+        let extent = SurveyExtent {
             times: TimeRange { start_ms: selection.start_ms, end_ms: selection.end_ms },
             latest_only: selection.latest_only,
             is_piece: self.context.slot.is_piece(),
@@ -66,7 +66,7 @@ impl Pipeline {
             if survey.needs_siblings()
                 && let Ok((siblings, names)) = self.read_evidence(siblings, rules).await
             {
-                let extent = Extent { times, ..extent };
+                let extent = SurveyExtent { times, ..extent };
                 let wider =
                     self.context.compute(move || siblings.survey_pairs(extent, &names, workers));
                 wider.await?.into_iter().for_each(|wider| survey.add(wider));
@@ -81,7 +81,7 @@ impl Pipeline {
         &self,
         mut selection: Selection,
         rules: &LabelRules,
-    ) -> Result<(Merged, Interner), ReadError> {
+    ) -> Result<(MergedSeries, Interner), ReadError> {
         let mut slot =
             self.context.slot.part(EVIDENCE_BYTES_MAX.min(self.context.slot.budget.left() / 2));
         slot.sharded = None;

@@ -31,8 +31,8 @@ use tokio::time::timeout;
 
 use crate::config::Config;
 use crate::env::{Env, Listen, run_blocking};
-use discovery::Discovered;
-use file::{EndpointsFile, Entry};
+use discovery::FoundStores;
+use file::{EndpointEntry, EndpointsFile};
 pub(crate) use matching::{VIA_LABEL, split_via};
 pub(crate) use reading::Reachable;
 use store::Remembered;
@@ -65,7 +65,7 @@ impl Surroundings {
 /// The other stores that a node reads.
 pub(crate) struct Endpoints {
     around: Arc<Surroundings>,
-    entries: RwLock<Vec<Discovered>>,
+    entries: RwLock<Vec<FoundStores>>,
 }
 
 impl Endpoints {
@@ -115,13 +115,13 @@ impl Endpoints {
     }
 
     /// An entry that has not changed keeps its connections.
-    fn follow(&self, wanted: &[Arc<Entry>], memory: &Memory) {
+    fn follow(&self, wanted: &[Arc<EndpointEntry>], memory: &Memory) {
         let mut entries = self.entries.write();
         let mut before = std::mem::take(&mut *entries);
         entries.extend(wanted.iter().map(|entry| {
             match before.iter().position(|it| it.entry().spec == entry.spec) {
                 Some(at) => before.swap_remove(at),
-                None => Discovered::start(entry, memory.get(&entry.spec.address), &self.around),
+                None => FoundStores::start(entry, memory.get(&entry.spec.address), &self.around),
             }
         }));
     }
@@ -136,7 +136,7 @@ impl Endpoints {
     }
 
     pub(crate) fn stores(&self) -> Vec<Arc<Store>> {
-        self.entries.read().iter().flat_map(Discovered::stores).collect()
+        self.entries.read().iter().flat_map(FoundStores::stores).collect()
     }
 
     /// The stores that may have downsampled data of a tenant. They do not say if that is all.

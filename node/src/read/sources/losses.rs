@@ -17,7 +17,7 @@ const CHECK_EVERY: Duration = Duration::from_millis(100);
 
 /// What has happened to samples of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Loss {
+pub(crate) enum LossKind {
     /// It is on record until an operator accepts it, who may find the disk instead.
     Unaccepted,
     /// See [`is_beyond_repair`].
@@ -25,7 +25,7 @@ pub(crate) enum Loss {
 }
 
 /// The worst loss in the hashrings that may have samples of a tenant.
-pub(crate) fn loss_of(cluster: &Cluster, tenant: &TenantName) -> Option<Loss> {
+pub(crate) fn loss_of(cluster: &Cluster, tenant: &TenantName) -> Option<LossKind> {
     let state = cluster.state();
     let tenant = tenant.as_str();
     let rings = state.hashrings.values().filter(|ring| {
@@ -33,8 +33,8 @@ pub(crate) fn loss_of(cluster: &Cluster, tenant: &TenantName) -> Option<Loss> {
             || state.may_have(&ring.name, tenant, i64::MIN)
     });
     let losses = rings.filter_map(|ring| match is_beyond_repair(cluster, ring) {
-        true => Some(Loss::Final),
-        false => ring.loss.as_ref().map(|_| Loss::Unaccepted),
+        true => Some(LossKind::Final),
+        false => ring.loss.as_ref().map(|_| LossKind::Unaccepted),
     });
     losses.max()
 }

@@ -22,7 +22,7 @@ use super::convert::{completeness_in, matchers_out, metadata_in};
 use super::restarts::Restarts;
 use super::versioned::versioned;
 use super::wire;
-use crate::read::context::calls::{Calls, Selected};
+use crate::read::context::calls::{Calls, PeerSeries};
 use crate::read::context::{
     Budget, Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_HEAD_PAGES,
     QuerySlot, ReadError, RemoteReplicas,
@@ -32,12 +32,12 @@ use crate::read::context::{
 /// requests of that thread.
 const DECODED_AT_ONCE_BYTES_MAX: usize = 32 << 10;
 
-type Client = Box<dyn Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync>;
+type ClientOf = Box<dyn Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync>;
 pub(crate) type ReadsClient = fn(&Cluster, NodeId) -> Option<PeerReadsClient<Channel>>;
 
 /// [`RemoteReplicas`] over gRPC.
 pub struct PeerReplicas {
-    client: Client,
+    client: ClientOf,
     reads: Option<ReadsClient>,
     restarts: Arc<Restarts>,
     cluster: Cluster,
@@ -81,7 +81,7 @@ impl PeerReplicas {
         selects: Vec<SelectRequest>,
         budget: &Option<Arc<Budget>>,
         slot: &Arc<QuerySlot>,
-    ) -> Result<Vec<Selected>, ReadError> {
+    ) -> Result<Vec<PeerSeries>, ReadError> {
         let shards = slot.sharded.as_ref().map(|sharded| versioned(sharded.filter.wanted()));
         let called = if let ([only], None) = (&selects[..], &shards) {
             let client = self.client(node)?;

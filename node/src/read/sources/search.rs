@@ -15,13 +15,13 @@ pub(crate) type SearchResult = (Option<BTreeMap<TenantName, Found>>, Completenes
 
 /// How a node looks for the series of a selection.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(crate) struct Search {
+pub(crate) struct ShardSearch {
     pub cluster_seed: u64,
     /// The node searches only if it has kept all samples since this time.
     pub kept_since_ms: Option<i64>,
 }
 
-impl Search {
+impl ShardSearch {
     pub(crate) fn run(
         self,
         replica: &dyn LocalReplica,

@@ -18,7 +18,7 @@ use tonic::Status;
 use ulid::Ulid;
 
 use super::convert::{completeness_out, matchers_in, metadata_out, selection_in};
-use super::search::Search;
+use super::search::ShardSearch;
 use super::versioned::{unversioned, versioned};
 use crate::read::context::scope::payer_of;
 use crate::read::context::{
@@ -83,7 +83,7 @@ pub(crate) async fn locate(
     admission: &Admission,
     request: LocateRequest,
 ) -> Result<LocateResponse, Status> {
-    let search: Search = unversioned(request.search.as_ref())?;
+    let search: ShardSearch = unversioned(request.search.as_ref())?;
     let request = request.select.unwrap_or_default();
     let slot = enter(admission, &request.tenants, &request.cpu_payer, request.bytes_max).await;
     let budget = Some(slot.budget.clone());

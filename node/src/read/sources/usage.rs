@@ -13,7 +13,7 @@ use crate::read::context::{Budget, ReadError, TimeRange};
 
 mod blocks;
 
-pub(crate) use blocks::Meter;
+pub(crate) use blocks::BlockMeter;
 
 /// Memory of a row or a range beside its text, with its copies on the way to the response.
 const ROW_BYTES: usize = 400;
@@ -39,7 +39,7 @@ pub(crate) struct UsageQuestion {
 /// What some series take.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Amount {
+pub(crate) struct UsageAmount {
     pub active_series: u64,
     /// The most in one block. Counts of several blocks cannot be added.
     pub block_series: u64,
@@ -61,9 +61,9 @@ pub(crate) struct BlockRange {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Sums {
+pub(crate) struct UsageSums {
     /// By tenant and value.
-    pub rows: BTreeMap<String, BTreeMap<String, Amount>>,
+    pub rows: BTreeMap<String, BTreeMap<String, UsageAmount>>,
     pub ranges: Vec<BlockRange>,
     pub marked_bytes: u64,
     pub deleted_bytes: u64,
@@ -73,8 +73,8 @@ pub(crate) struct Sums {
     pub gaps: BTreeSet<String>,
 }
 
-impl Amount {
-    pub(crate) fn add(&mut self, other: Amount) {
+impl UsageAmount {
+    pub(crate) fn add(&mut self, other: UsageAmount) {
         self.active_series += other.active_series;
         self.block_series = self.block_series.max(other.block_series);
         self.bytes += other.bytes;
@@ -83,12 +83,12 @@ impl Amount {
     }
 }
 
-impl Sums {
+impl UsageSums {
     pub(crate) fn add_row(
         &mut self,
         tenant: &str,
         value: &str,
-        amount: Amount,
+        amount: UsageAmount,
         budget: &Budget,
     ) -> Result<(), ReadError> {
         if let Some(known) = self.rows.get_mut(tenant).and_then(|rows| rows.get_mut(value)) {
@@ -100,7 +100,7 @@ impl Sums {
         Ok(())
     }
 
-    pub(crate) fn add(&mut self, other: Sums, budget: &Budget) -> Result<(), ReadError> {
+    pub(crate) fn add(&mut self, other: UsageSums, budget: &Budget) -> Result<(), ReadError> {
         for (tenant, rows) in other.rows {
             rows.iter().try_for_each(|(value, it)| self.add_row(&tenant, value, *it, budget))?;
         }

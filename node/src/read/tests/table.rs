@@ -1,6 +1,6 @@
 //! What each reader gets under each condition, through the real handlers of HTTP and gRPC.
 //!
-//! A new [`Reader`] needs a route and a cell in each row. A new [`Notice`] needs a condition and its
+//! A new [`ReaderKind`] needs a route and a cell in each row. A new [`Notice`] needs a condition and its
 //! row. Neither compiles until it has them.
 
 /// Declares an enum, and `ALL` with its variants in their order.
@@ -23,7 +23,7 @@ use conditions::Condition;
 use routes::{Received, Route};
 
 use crate::read::context::Notice;
-use crate::read::context::notices::Reader;
+use crate::read::context::notices::ReaderKind;
 
 /// What a condition does to the response of a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -88,15 +88,15 @@ fn row(condition: Condition) -> [Cell; Route::ALL.len()] {
 }
 
 /// A route on which the reader is tested.
-fn route_of(reader: Reader) -> Route {
+fn route_of(reader: ReaderKind) -> Route {
     match reader {
-        Reader::Query => Route::Instant,
-        Reader::StrictQuery => Route::Strict,
-        Reader::Rule => Route::Rule,
-        Reader::Backfill => Route::Backfill,
-        Reader::RemoteRead => Route::RemoteRead,
-        Reader::StoreApi => Route::StoreSeries,
-        Reader::StrictStoreApi => Route::StrictStoreSeries,
+        ReaderKind::Query => Route::Instant,
+        ReaderKind::StrictQuery => Route::Strict,
+        ReaderKind::Rule => Route::Rule,
+        ReaderKind::Backfill => Route::Backfill,
+        ReaderKind::RemoteRead => Route::RemoteRead,
+        ReaderKind::StoreApi => Route::StoreSeries,
+        ReaderKind::StrictStoreApi => Route::StrictStoreSeries,
     }
 }
 

@@ -15,7 +15,7 @@ use super::{OTHERS_MAX, Reader, Refusal, SETTLE_MS, records, version_of};
 use crate::backfill::date;
 use crate::backfill::wire::{Outcome, Part, STEPS_MAX};
 use crate::config::millis;
-use crate::read::Reach;
+use crate::read::EndpointReach;
 use crate::read::notices;
 use crate::read::past::StoredSeries;
 use crate::read::sources::TimeRange;
@@ -128,7 +128,8 @@ impl Evaluation<'_> {
     /// Also the results in other stores, since queries would add them to the new ones.
     async fn stored(&self, source: &TenantSource<'_>) -> Result<StoredSeries, Refusal> {
         let metric = &self.part.job.metric;
-        let mut options = QueryOptions { reach: Reach::OneOfEachPair, ..source.own_options() };
+        let mut options =
+            QueryOptions { reach: EndpointReach::OneOfEachPair, ..source.own_options() };
         let rules = || self.part.job.rules.iter().map(|at| &source.definition.group.rules[*at]);
         options.replica_labels.retain(|name| !rules().any(|rule| rule.labels.contains_key(name)));
         let running = self.reader.admit(options).await?;
@@ -262,7 +263,7 @@ impl Evaluation<'_> {
             evaluated => evaluated.map_err(|error| Refusal::of_read(error, &slot))??,
         };
         let noted = slot.notices();
-        let fatal = noted.with(notices::Effect::Fail, notices::Reader::Backfill).next();
+        let fatal = noted.with(notices::NoticeEffect::Fail, notices::ReaderKind::Backfill).next();
         let Some(fatal) = fatal.filter(|_| !self.part.allows_missing) else { return Ok(series) };
         let what = match fatal.is_coarser() {
             true => format!("reads downsampled data after {}", date(start_ms)),

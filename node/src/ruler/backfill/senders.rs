@@ -8,7 +8,7 @@ use query::Columns;
 use super::{Reader, Refusal};
 use crate::backfill::wire::Plan;
 use crate::backfill::{HOUR_MS, date};
-use crate::read::Reach;
+use crate::read::EndpointReach;
 use crate::read::sources::TimeRange;
 use crate::read::{QueryOptions, late};
 use crate::ruler::Ruler;
@@ -47,7 +47,7 @@ impl Ruler {
         }
         let open = TimeRange { start_ms: read.start_ms.max(accepted_ms), ..read };
         let source = TenantSource::new(self, definition, Patience::None);
-        let options = QueryOptions { reach: Reach::Nowhere, ..source.options() };
+        let options = QueryOptions { reach: EndpointReach::Nowhere, ..source.options() };
         let running = reader.querier.admit(options).await?;
         let times = TimeRange { start_ms: accepted_ms - GONE_AFTER_MS, end_ms: now_ms };
         let names = Matcher::new(METRIC_NAME, MatchOp::Regex, &format!("up|{TARGET_INFO}"));

@@ -8,7 +8,7 @@ use query::{Engine, Plan, QueryTimes};
 use tokio::time::timeout;
 
 use super::TenantSource;
-use crate::read::Reach;
+use crate::read::EndpointReach;
 use crate::read::late::{AROUND_MS, DueTimes};
 use crate::read::sources::TimeRange;
 use crate::read::{QuerierError, QueryOptions};
@@ -41,7 +41,7 @@ impl TenantSource<'_> {
             let mut stopped = DueTimes::new();
             for matchers in current_selectors(&rule.expr) {
                 let _turn = self.ruler.turns.take(self.definition, false).await;
-                let options = QueryOptions { reach: Reach::Nowhere, ..self.options() };
+                let options = QueryOptions { reach: EndpointReach::Nowhere, ..self.options() };
                 let running = self.ruler.querier.admit(options).await?;
                 stopped.extend(running.stopped(matchers, TimeRange { start_ms, end_ms }).await?);
             }

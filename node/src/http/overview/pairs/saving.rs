@@ -4,7 +4,7 @@ use proto::TenantName;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::read::twins::{Estimate, PairLabel};
+use crate::read::twins::{PairLabel, PairSaving};
 
 /// It has either `limits` or an `obstacle`.
 #[derive(Debug, Serialize, Deserialize)]
@@ -21,8 +21,8 @@ pub(crate) struct Saving {
 }
 
 impl Saving {
-    pub(super) fn of(tenant: &TenantName, estimate: Estimate) -> Saving {
-        let Estimate { series, series_saved, replica_label, pair_label } = estimate;
+    pub(super) fn of(tenant: &TenantName, estimate: PairSaving) -> Saving {
+        let PairSaving { series, series_saved, replica_label, pair_label } = estimate;
         let cluster_label = match pair_label {
             PairLabel::Fits(label) => Ok(label),
             PairLabel::Shared(label, value) => Err(format!(
@@ -61,7 +61,7 @@ mod tests {
 
     fn saving_of(tenant: &TenantName, pair_label: PairLabel) -> Saving {
         let replica_label = "prometheus_replica".to_owned();
-        Saving::of(tenant, Estimate { series: 4, series_saved: 2, replica_label, pair_label })
+        Saving::of(tenant, PairSaving { series: 4, series_saved: 2, replica_label, pair_label })
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::backfill::HOUR_MS;
 use crate::http::guard::caller_of;
 use crate::http::query_api::params::{invalid, parse_filters};
 use crate::http::query_api::reply::{ApiError, found};
-use crate::read::Reach;
+use crate::read::EndpointReach;
 use crate::read::names::Selectors;
 use crate::read::sources::TimeRange;
 use crate::read::{RunningQuery, Staged, TenantScope};
@@ -85,9 +85,9 @@ impl Call<'_> {
         let id = self.params.get("revision").unwrap_or_default().to_owned();
         let listed_ms = self.params.number("listed_ms")?;
         let listed_ms = listed_ms.ok_or_else(|| invalid("listed_ms", "it is missing"))?;
-        let bucket = self.api.parts().sources.bucket.as_ref();
-        let bucket = bucket.ok_or_else(|| ApiError::conflict("this node has no bucket"))?;
-        if bucket.list_version().0 <= listed_ms {
+        let version = self.api.parts().sources.list_version();
+        let (own_ms, _) = version.ok_or_else(|| ApiError::conflict("this node has no bucket"))?;
+        if own_ms <= listed_ms {
             return Err(ApiError::unavailable("the bucket is being listed"));
         }
         let state = self.edge.cluster.state();
@@ -112,7 +112,7 @@ impl Call<'_> {
         self.propose(DeletionChange::Correct { id: id.clone(), time_ms }).await?;
         // So that the caller's next query does not warn.
         let listed = async {
-            while bucket.list_version().0 < time_ms {
+            while self.api.parts().sources.list_version().map_or(0, |it| it.0) < time_ms {
                 sleep(LIST_WAIT_MAX / 100).await;
             }
         };
@@ -162,7 +162,7 @@ impl Call<'_> {
         let querier = &self.api.querier;
         let mut options = querier.options(TenantScope::Only([tenant.clone()].into()));
         options.partial_response = false;
-        options.reach = Reach::Nowhere;
+        options.reach = EndpointReach::Nowhere;
         options.omits_tenant_label = querier.omits_tenant_label;
         options.staged = staged;
         let running = querier.admit(options).await?;

@@ -11,8 +11,8 @@ use query::Columns;
 
 use self::histograms::HistogramTotal;
 use super::rates::Runs;
-use super::windows::{Extent, Share};
-use super::{Notice, Reading, Source};
+use super::windows::{ShareExtent, WindowShare};
+use super::{DecodedCopy, Notice, ReadPurpose};
 use crate::read::context::TimeRange;
 use crate::read::decode::shortcuts::run_length_max;
 
@@ -26,30 +26,30 @@ pub(super) const GAP_MS_MIN: i64 = 300_000;
 /// Appends the values that stand for these times. Returns why their increase may differ from that
 /// of the raw samples of all copies.
 pub(super) fn append(
-    sources: &[Source],
-    shares: Vec<Share>,
+    sources: &[DecodedCopy],
+    shares: Vec<WindowShare>,
     times: TimeRange,
-    reading: Reading,
+    reading: ReadPurpose,
     runs: &Runs,
     columns: &mut Columns,
 ) -> Vec<Notice> {
     let mut joint = Joint { is_inexact: lacks_an_end(sources, &shares, times), ..Joint::default() };
     let mut total = HistogramTotal::default();
     let mut last_shown = None;
-    for Share { source, values, count, extent, .. } in shares {
+    for WindowShare { source, values, count, extent, .. } in shares {
         let own = &sources[source];
         // The count shows whether a server of a pair has missed scrapes.
-        let is_counted = reading == Reading::Rate && own.resolution_ms > 0;
+        let is_counted = reading == ReadPurpose::Rate && own.resolution_ms > 0;
         let count = if is_counted { count } else { 1 };
         let times = reading.reach(times, own.resolution_ms);
         let wanted = own.standing_in(values.clone(), times);
-        if extent != Extent::Window {
+        if extent != ShareExtent::Window {
             // Each of these values is shown at its own time.
             last_shown = Some((own, values.end - 1));
             columns.timestamps.extend_from_slice(&own.values.timestamps[wanted.clone()]);
             joint.extend(sources, source, wanted.clone(), &mut columns.values);
             match extent {
-                Extent::Regular { first_count } if is_counted => {
+                ShareExtent::Regular { first_count } if is_counted => {
                     let counts = &own.counts[first_count + wanted.start - values.start..];
                     let counts = counts[..wanted.len()].iter().map(|it| it.1);
                     columns.mark_all_downsampled(counts, own.resolution_ms);
@@ -83,7 +83,7 @@ pub(super) fn append(
 }
 
 /// Whether a copy that was not chosen begins earlier or ends later, within the wanted time.
-fn lacks_an_end(sources: &[Source], shares: &[Share], times: TimeRange) -> bool {
+fn lacks_an_end(sources: &[DecodedCopy], shares: &[WindowShare], times: TimeRange) -> bool {
     let Some((first, last)) = shares.first().zip(shares.last()) else { return false };
     let begins = &sources[first.source];
     // A histogram of Thanos has no first raw sample: its first window has a single value.
@@ -114,7 +114,7 @@ impl Joint {
     /// [`Joint::next`] for successive floats.
     fn extend(
         &mut self,
-        all: &[Source],
+        all: &[DecodedCopy],
         source: usize,
         mut rest: Range<usize>,
         out: &mut Vec<f64>,
@@ -146,7 +146,7 @@ impl Joint {
     }
 
     /// The value in the result for a float of a source.
-    fn next(&mut self, sources: &[Source], source: usize, at: usize) -> f64 {
+    fn next(&mut self, sources: &[DecodedCopy], source: usize, at: usize) -> f64 {
         let own = &sources[source];
         let counter = own.counters[at];
         let mut value = own.values.values[at];
@@ -174,7 +174,12 @@ impl Joint {
     }
 
     /// The increase from a value of one source to one of another, in a later window.
-    fn increase(&mut self, all: &[Source], sources: [usize; 2], [from, to]: [usize; 2]) -> f64 {
+    fn increase(
+        &mut self,
+        all: &[DecodedCopy],
+        sources: [usize; 2],
+        [from, to]: [usize; 2],
+    ) -> f64 {
         let [old, new] = sources.map(|source| &all[source]);
         let Bridge { own, theirs, increase } = old.bridge(from, new, to);
         let mut ends =
@@ -219,9 +224,9 @@ pub(super) fn end_of_window(time_ms: i64, window_ms: i64) -> i64 {
     time_ms.saturating_add(window_ms - 1 - time_ms.rem_euclid(window_ms))
 }
 
-impl Source {
+impl DecodedCopy {
     /// The time of a value in the result. `None` if a later value stands for its window.
-    fn shown_ms(&self, at: usize, before: Option<(&Source, usize)>) -> Option<i64> {
+    fn shown_ms(&self, at: usize, before: Option<(&DecodedCopy, usize)>) -> Option<i64> {
         let time_ms = self.values.timestamps[at];
         let window_ms = self.resolution_ms.max(1);
         let end_ms = end_of_window(time_ms, window_ms);
@@ -302,7 +307,7 @@ impl Source {
     }
 
     /// Whether a gap between two values has samples in another copy. It may hide a reset.
-    fn skips_samples(&self, [a, b]: [usize; 2], all: &[Source]) -> bool {
+    fn skips_samples(&self, [a, b]: [usize; 2], all: &[DecodedCopy]) -> bool {
         (a.min(b)..a.max(b)).any(|at| {
             let gap = [at, at + 1].map(|at| self.values.timestamps[at]);
             is_long(gap) && self.may_follow_gap(at + 1) && all.iter().any(|it| it.fills(gap, self))
@@ -310,16 +315,17 @@ impl Source {
     }
 
     /// Whether it has samples in a gap of another copy.
-    fn fills(&self, gap: [i64; 2], other: &Source) -> bool {
+    fn fills(&self, gap: [i64; 2], other: &DecodedCopy) -> bool {
         let window_ms = self.resolution_ms.max(other.resolution_ms).max(1);
-        let counts = |of: &Source| gap.map(|ms| of.count_in(ms.div_euclid(window_ms), window_ms));
+        let counts =
+            |of: &DecodedCopy| gap.map(|ms| of.count_in(ms.div_euclid(window_ms), window_ms));
         // Chunks of Thanos go on over the gaps of the raw samples that they were made of.
         let is_made_of_it = other.resolution_ms == 0 && counts(self) == counts(other);
         self.has_sample_between(gap) || self.runs_between(gap) && !is_made_of_it
     }
 
     /// The most exact way from this source to another, near two of their values.
-    fn bridge(&self, from: usize, other: &Source, to: usize) -> Bridge {
+    fn bridge(&self, from: usize, other: &DecodedCopy, to: usize) -> Bridge {
         let window_ms = self.resolution_ms.max(other.resolution_ms).max(1);
         let from_ms = self.values.timestamps[from];
         let to_ms = other.values.timestamps[to];
@@ -345,7 +351,7 @@ impl Source {
     }
 
     /// Between the scraped values that are closest in time.
-    fn bridge_of_scraped(&self, other: &Source, times: TimeRange) -> Option<Bridge> {
+    fn bridge_of_scraped(&self, other: &DecodedCopy, times: TimeRange) -> Option<Bridge> {
         let pairs = self.scraped(times).flat_map(|a| other.scraped(times).map(move |b| (a, b)));
         let (own, theirs) = pairs.min_by_key(|(own, theirs)| {
             self.values.timestamps[*own].abs_diff(other.values.timestamps[*theirs])
@@ -353,7 +359,7 @@ impl Source {
         Some(self.bridge_of_counters(own, other, theirs))
     }
 
-    fn bridge_of_counters(&self, own: usize, other: &Source, theirs: usize) -> Bridge {
+    fn bridge_of_counters(&self, own: usize, other: &DecodedCopy, theirs: usize) -> Bridge {
         let increase = match self.values.timestamps[own] <= other.values.timestamps[theirs] {
             true => increase(self.counters[own], other.counters[theirs]),
             false => -increase(other.counters[theirs], self.counters[own]),

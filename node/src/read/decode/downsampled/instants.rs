@@ -8,20 +8,20 @@ use std::ops::Range;
 use proto::{STALE_NAN_BITS, is_stale};
 use query::Columns;
 
-use super::Source;
-use super::windows::{Extent, Share};
+use super::DecodedCopy;
+use super::windows::{ShareExtent, WindowShare};
 use crate::read::context::TimeRange;
 
 /// Prometheus' default lookback: a series without a sample for longer has a gap in any graph.
 const LOOKBACK_MS: i64 = 300_000;
 
 /// Downsampled values without a gap.
-struct Run {
+struct WindowRun {
     first_ms: i64,
     samples: f64,
 }
 
-impl Run {
+impl WindowRun {
     /// When the first scrape after the last sample was due. Downsampling has dropped the stale
     /// marker of that time.
     fn stale_ms(&self, last_ms: i64) -> Option<i64> {
@@ -33,10 +33,15 @@ impl Run {
 
 /// Appends the values within `times`. Each run also gets a value at its start, and ends as raw
 /// samples do.
-pub(super) fn append(sources: &[Source], shares: &[Share], times: TimeRange, out: &mut Columns) {
-    let mut output = Output { base: out.len(), columns: out, times };
+pub(super) fn append(
+    sources: &[DecodedCopy],
+    shares: &[WindowShare],
+    times: TimeRange,
+    out: &mut Columns,
+) {
+    let mut output = InstantWriter { base: out.len(), columns: out, times };
     let mut all = shares.iter().flat_map(|share| steps(&sources[share.source], share)).peekable();
-    let mut open: Option<Run> = None;
+    let mut open: Option<WindowRun> = None;
     // Until then the engine sees the last raw sample.
     let mut raw_until_ms = i64::MIN;
     while let Some((source, plain)) = all.next() {
@@ -62,7 +67,7 @@ pub(super) fn append(sources: &[Source], shares: &[Share], times: TimeRange, out
             if shown_ms < time_ms {
                 output.push(values, at, shown_ms, source.resolution_ms);
             }
-            Run { first_ms, samples: 0.0 }
+            WindowRun { first_ms, samples: 0.0 }
         });
         run.samples += values.count(at);
         let next_ms = all.peek().map_or(i64::MAX, |(source, next)| source.first_ms(next.start));
@@ -81,16 +86,16 @@ pub(super) fn append(sources: &[Source], shares: &[Share], times: TimeRange, out
 /// Divides a share into values that only continue a run, each time up to one that may begin or end
 /// a run. That value is the `end` of their range.
 fn steps<'s>(
-    source: &'s Source,
-    share: &Share,
-) -> impl Iterator<Item = (&'s Source, Range<usize>)> {
+    source: &'s DecodedCopy,
+    share: &WindowShare,
+) -> impl Iterator<Item = (&'s DecodedCopy, Range<usize>)> {
     let times = &source.values.timestamps;
     let Range { start, end } = share.values;
     let mut from = start;
     std::iter::from_fn(move || {
         let time_ms = times[..end].get(from)?;
         let mut until = from;
-        if from > start && share.extent != Extent::Window {
+        if from > start && share.extent != ShareExtent::Window {
             // Only a new chunk can show a gap between two regular windows.
             let chunk =
                 source.firsts_ms.get(source.firsts_ms.partition_point(|it| it.0 < *time_ms));
@@ -101,14 +106,14 @@ fn steps<'s>(
     })
 }
 
-struct Output<'c> {
+struct InstantWriter<'c> {
     columns: &'c mut Columns,
     /// Where the samples of this series begin.
     base: usize,
     times: TimeRange,
 }
 
-impl Output<'_> {
+impl InstantWriter<'_> {
     fn takes(&self, time_ms: i64) -> bool {
         (self.times.start_ms..=self.times.end_ms).contains(&time_ms)
             && self.columns.timestamps[self.base..].last().is_none_or(|last| *last < time_ms)

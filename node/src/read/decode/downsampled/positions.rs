@@ -1,11 +1,11 @@
 //! Steps through the values of a copy window by window, or through many regular windows at once.
 
-use super::Source;
-use super::windows::{Extent, Share};
+use super::DecodedCopy;
+use super::windows::{ShareExtent, WindowShare};
 
 /// The first value of a source that was not taken yet.
-pub(super) struct Position<'s> {
-    pub(super) source: &'s Source,
+pub(super) struct WindowCursor<'s> {
+    pub(super) source: &'s DecodedCopy,
     pub(super) number: usize,
     window_ms: i64,
     pub(super) at: usize,
@@ -15,9 +15,10 @@ pub(super) struct Position<'s> {
     counted: usize,
 }
 
-impl<'s> Position<'s> {
-    pub(super) fn new(number: usize, source: &'s Source, window_ms: i64) -> Position<'s> {
-        let mut position = Position { source, number, window_ms, at: 0, window: None, counted: 0 };
+impl<'s> WindowCursor<'s> {
+    pub(super) fn new(number: usize, source: &'s DecodedCopy, window_ms: i64) -> WindowCursor<'s> {
+        let mut position =
+            WindowCursor { source, number, window_ms, at: 0, window: None, counted: 0 };
         position.advance(0);
         position
     }
@@ -42,17 +43,17 @@ impl<'s> Position<'s> {
     }
 
     /// Takes the values of so many windows. Only raw floats may be taken from several at once.
-    pub(super) fn take(&mut self, windows: usize) -> Share {
+    pub(super) fn take(&mut self, windows: usize) -> WindowShare {
         let end_ms = self.start_ms(windows);
         let later = &self.source.values.timestamps[self.at + 1..];
         let length = 1 + later.iter().take_while(|time_ms| **time_ms < end_ms).count();
         let counts = self.source.counts[self.counted..].iter().take_while(|it| it.0 < end_ms);
-        let share = Share {
+        let share = WindowShare {
             window: self.window.unwrap_or_default(),
             source: self.number,
             values: self.at..self.at + length,
             count: counts.map(|it| it.1).sum::<f64>() as u64,
-            extent: if windows == 1 { Extent::Window } else { Extent::Raw },
+            extent: if windows == 1 { ShareExtent::Window } else { ShareExtent::Raw },
         };
         self.advance(length);
         share
@@ -62,9 +63,9 @@ impl<'s> Position<'s> {
         self.source.resolution_ms == 0 && self.source.values.histograms.is_empty()
     }
 
-    /// How many of the next windows are [`Extent::Regular`].
+    /// How many of the next windows are [`ShareExtent::Regular`].
     pub(super) fn regular_windows(&self, windows_max: usize) -> usize {
-        let Source { values, counts, .. } = self.source;
+        let DecodedCopy { values, counts, .. } = self.source;
         if !values.histograms.is_empty() {
             return 0;
         }
@@ -86,13 +87,13 @@ impl<'s> Position<'s> {
     }
 
     /// The share of some of those windows.
-    pub(super) fn regular_share(&self, later: std::ops::Range<usize>) -> Share {
-        Share {
+    pub(super) fn regular_share(&self, later: std::ops::Range<usize>) -> WindowShare {
+        WindowShare {
             window: self.window.unwrap_or_default() + later.start as i64,
             source: self.number,
             values: self.at + later.start..self.at + later.end,
             count: self.count(later.start) as u64,
-            extent: Extent::Regular { first_count: self.counted + later.start },
+            extent: ShareExtent::Regular { first_count: self.counted + later.start },
         }
     }
 }

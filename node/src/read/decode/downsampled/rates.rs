@@ -10,22 +10,22 @@ use storage::ChunkView;
 use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 
 use super::counters::{GAP_MS_MIN, end_of_window};
-use super::{Reading, read_downsampled, read_with_runs, whole};
+use super::{ReadPurpose, read_downsampled, read_with_runs, whole};
 use crate::read::context::{QuerySlot, ReadError};
 use crate::read::decode::ha_pairs::follow_one;
 use crate::read::decode::ha_pairs::windows::SOUGHT_MAX;
-use crate::read::decode::samples::{Replica, Wanted, forget_hints};
+use crate::read::decode::samples::{Replica, SampleSpec, forget_hints};
 
 /// Appends the wanted values and their neighbours.
 pub(crate) fn read_for_rate(
     replicas: &[Replica<'_>],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
     // Deltas are read as sums, which do not depend on the previous value.
     if wanted.aggregate == Aggregate::Sum {
-        return read_downsampled(replicas, wanted, Reading::Rate, slot, columns);
+        return read_downsampled(replicas, wanted, ReadPurpose::Rate, slot, columns);
     }
     let base = columns.len();
     let runs: Vec<Runs> = replicas.iter().map(Runs::of).collect::<Result<_, _>>()?;
@@ -34,7 +34,7 @@ pub(crate) fn read_for_rate(
         let followed = follow_counters(replicas, &runs, wanted, slot)?;
         columns.append(&followed, 0..followed.len());
     } else {
-        read_with_runs(replicas, wanted, Reading::Rate, &all, slot, columns)?;
+        read_with_runs(replicas, wanted, ReadPurpose::Rate, &all, slot, columns)?;
     }
     all.mark_gaps(columns, base);
     Ok(())
@@ -43,7 +43,7 @@ pub(crate) fn read_for_rate(
 fn follow_counters(
     replicas: &[Replica<'_>],
     runs: &[Runs],
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     slot: &QuerySlot,
 ) -> Result<Columns, ReadError> {
     // The servers are compared from before their last gap. Those chunks are mostly there anyway.
@@ -55,7 +55,7 @@ fn follow_counters(
     for (replica, runs) in replicas.chunks(1).zip(runs) {
         slot.check()?;
         let mut own = Columns::default();
-        read_with_runs(replica, &wider, Reading::Rate, runs, slot, &mut own)?;
+        read_with_runs(replica, &wider, ReadPurpose::Rate, runs, slot, &mut own)?;
         forget_hints(&mut own, 0);
         if followed.is_empty() {
             followed = own;
@@ -105,24 +105,24 @@ fn without_partial_windows<'c>(
 
 /// Raw samples without a gap.
 #[derive(Clone, Copy)]
-struct Run {
+struct SampleRun {
     first_ms: i64,
     last_ms: i64,
     /// A sample up to this time continues the run.
     open_until_ms: i64,
 }
 
-impl Run {
-    fn new(first_ms: i64, last_ms: i64, interval_ms: f64) -> Run {
+impl SampleRun {
+    fn new(first_ms: i64, last_ms: i64, interval_ms: f64) -> SampleRun {
         let gap_ms = GAP_MS_MIN.max((2.0 * interval_ms) as i64);
-        Run { first_ms, last_ms, open_until_ms: last_ms.saturating_add(gap_ms) }
+        SampleRun { first_ms, last_ms, open_until_ms: last_ms.saturating_add(gap_ms) }
     }
 
     /// `None` if its samples are more than a window apart. They are then as good as raw ones.
-    fn of(chunk: ChunkView<'_>, resolution_ms: i64) -> Result<Option<Run>, ChunkError> {
+    fn of(chunk: ChunkView<'_>, resolution_ms: i64) -> Result<Option<SampleRun>, ChunkError> {
         let ChunkView { min_ms, max_ms, .. } = chunk;
         if chunk.encoding != ENCODING_AGGREGATES {
-            return Ok(Some(Run::new(min_ms, max_ms, 0.0)));
+            return Ok(Some(SampleRun::new(min_ms, max_ms, 0.0)));
         }
         let parts = Aggregates::of(chunk)?;
         let counts = whole(parts.count, "count")?.values;
@@ -135,27 +135,27 @@ impl Run {
         let by_time_ms = max_ms.saturating_sub(first_ms) as f64 / (samples - 1.0).max(1.0);
         let by_windows_ms = resolution_ms as f64 * counts.len() as f64 / samples;
         let is_sparse = samples <= counts.len() as f64 && by_time_ms > 1.1 * by_windows_ms;
-        Ok((!is_sparse).then(|| Run::new(first_ms, max_ms, by_time_ms.min(by_windows_ms))))
+        Ok((!is_sparse).then(|| SampleRun::new(first_ms, max_ms, by_time_ms.min(by_windows_ms))))
     }
 }
 
 /// The runs of a series, in order of time.
 #[derive(Default)]
-pub(super) struct Runs(Vec<Run>);
+pub(super) struct Runs(Vec<SampleRun>);
 
 impl Runs {
     fn of(replica: &Replica<'_>) -> Result<Runs, ChunkError> {
-        let raw = replica.raw.iter().map(|chunk| Run::new(chunk.min_ms, chunk.max_ms, 0.0));
+        let raw = replica.raw.iter().map(|chunk| SampleRun::new(chunk.min_ms, chunk.max_ms, 0.0));
         let mut runs = Vec::from_iter(raw);
         for copy in &replica.downsampled {
             for chunk in &copy.chunks {
-                runs.extend(Run::of(*chunk, copy.resolution_ms)?);
+                runs.extend(SampleRun::of(*chunk, copy.resolution_ms)?);
             }
         }
         Ok(Runs::joined(runs))
     }
 
-    fn joined(mut runs: Vec<Run>) -> Runs {
+    fn joined(mut runs: Vec<SampleRun>) -> Runs {
         runs.sort_by_key(|run| run.first_ms);
         runs.dedup_by(|later, run| {
             let continues = later.first_ms <= run.open_until_ms;

@@ -69,7 +69,7 @@ fn copy(samples: &[(i64, f64)], resolution_ms: i64) -> Stored {
 
 fn read(copies: &[Stored], aggregate: Aggregate, resolution_max_ms: i64, start_ms: i64) -> Columns {
     let times = TimeRange { start_ms, end_ms: 100 * HOUR_MS };
-    read_wanted(copies, Wanted { times, aggregate, resolution_max_ms })
+    read_wanted(copies, SampleSpec { times, aggregate, resolution_max_ms })
 }
 
 fn replica_of(copies: &[Stored]) -> Replica<'_> {
@@ -86,12 +86,12 @@ fn replica_of(copies: &[Stored]) -> Replica<'_> {
     replica
 }
 
-fn read_wanted(copies: &[Stored], wanted: Wanted) -> Columns {
+fn read_wanted(copies: &[Stored], wanted: SampleSpec) -> Columns {
     let mut columns = Columns::default();
     read_downsampled(
         &[replica_of(copies)],
         &wanted,
-        Reading::Range,
+        ReadPurpose::Range,
         &QuerySlot::default(),
         &mut columns,
     )
@@ -257,7 +257,7 @@ fn of_copies_with_the_same_samples_the_best_resolution_wins_in_clipped_windows_t
     let fetched = &raw[110..310];
     let copies = [copy(&raw, FIVE_MINUTES_MS), copy(fetched, 0)];
     for aggregate in [Aggregate::Sum, Aggregate::Counter] {
-        let mut found = read_wanted(&copies, Wanted { times, aggregate, resolution_max_ms: 0 });
+        let mut found = read_wanted(&copies, SampleSpec { times, aggregate, resolution_max_ms: 0 });
         found.timestamps.retain(|time| *time >= times.start_ms);
         assert_eq!(found.timestamps, fetched.iter().map(|s| s.0).collect::<Vec<_>>());
     }
@@ -274,7 +274,7 @@ fn a_value_before_the_start_that_still_stands_is_read() {
 fn a_rate_is_interpolated_between_slow_scrapes_unless_they_skip_windows() {
     let slow = Samples::from_iter(raw(0, 6 * HOUR_MS).into_iter().step_by(60));
     let times = TimeRange { start_ms: 90 * 60_000, end_ms: 150 * 60_000 };
-    let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+    let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
     for (resolution_ms, shown_ms) in [(HOUR_MS, HOUR_MS), (FIVE_MINUTES_MS, 0)] {
         let copies = [copy(&slow, resolution_ms)];
         let mut found = Columns::default();
@@ -292,7 +292,7 @@ fn damaged_chunks_are_an_error() {
         for aggregate in [Aggregate::Average, Aggregate::Counter] {
             let chunk = ChunkView { data: &data[..length], ..chunks[0].view() };
             let copy = Downsampled { resolution_ms, chunks: vec![chunk] };
-            assert!(Source::of_downsampled(&copy, aggregate, &QuerySlot::default()).is_err());
+            assert!(DecodedCopy::of_downsampled(&copy, aggregate, &QuerySlot::default()).is_err());
         }
     }
 }
@@ -335,10 +335,10 @@ proptest::proptest! {
         let replicas = [replica_of(&copies[0]), replica_of(&copies[1])];
         let times = TimeRange { start_ms: 0, end_ms };
         let aggregate = Aggregate::Counter;
-        let wanted = Wanted { times, aggregate, resolution_max_ms: resolution_ms };
+        let wanted = SampleSpec { times, aggregate, resolution_max_ms: resolution_ms };
         let mut found = Columns::default();
         let slot = QuerySlot::default();
-        crate::read::decode::samples::read_replicas(&replicas, &wanted, Reading::Instant, &slot, &mut found)
+        crate::read::decode::samples::read_replicas(&replicas, &wanted, ReadPurpose::Instant, &slot, &mut found)
             .unwrap();
         let mut windows = Vec::from_iter(found.timestamps.iter().map(|ms| ms / resolution_ms));
         windows.dedup();

@@ -11,10 +11,10 @@ use std::ops::Range;
 use query::Aggregate;
 use storage::resolution_rank;
 
-use super::positions::Position;
-use super::{Reading, Source};
+use super::positions::WindowCursor;
+use super::{DecodedCopy, ReadPurpose};
 use crate::read::context::TimeRange;
-use crate::read::decode::samples::Wanted;
+use crate::read::decode::samples::SampleSpec;
 use crate::read::decode::shortcuts::run_length_max;
 
 /// In a window that the query clips, a copy is full with this share of the samples that are due.
@@ -24,50 +24,50 @@ const SUM_TOLERANCE: f64 = 1e-9;
 
 /// Some values of a source.
 #[derive(Clone)]
-pub(super) struct Share {
+pub(super) struct WindowShare {
     pub(super) window: i64,
     pub(super) source: usize,
     pub(super) values: Range<usize>,
     /// Raw samples behind them, if they are of one window.
     pub(super) count: u64,
-    pub(super) extent: Extent,
+    pub(super) extent: ShareExtent,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Extent {
+pub(super) enum ShareExtent {
     /// They are of one window.
     Window,
     /// Raw floats of several windows.
     Raw,
-    /// Successive windows, each with one float at its very end and with one of [`Source::counts`].
+    /// Successive windows, each with one float at its very end and with one of [`DecodedCopy::counts`].
     Regular { first_count: usize },
 }
 
 /// The values of a series.
 #[derive(Default)]
-pub(super) struct Chosen {
+pub(super) struct ChosenShares {
     /// In order of time.
-    pub(super) shares: Vec<Share>,
+    pub(super) shares: Vec<WindowShare>,
     /// Whether a count or a sum may lack samples that only an overlapping copy has.
     pub(super) has_conflict: bool,
 }
 
 /// What the choice depends on.
-pub(super) struct Windows<'s> {
-    pub(super) sources: &'s [Source],
-    pub(super) wanted: Wanted,
-    pub(super) reading: Reading,
+pub(super) struct WindowChoice<'s> {
+    pub(super) sources: &'s [DecodedCopy],
+    pub(super) wanted: SampleSpec,
+    pub(super) reading: ReadPurpose,
     /// The coarsest resolution of the sources.
     pub(super) window_ms: i64,
 }
 
-impl Windows<'_> {
-    pub(super) fn choose(&self) -> Chosen {
+impl WindowChoice<'_> {
+    pub(super) fn choose(&self) -> ChosenShares {
         let all = self.sources.iter().enumerate();
-        let mut all = Vec::from_iter(all.map(|(at, it)| Position::new(at, it, self.window_ms)));
+        let mut all = Vec::from_iter(all.map(|(at, it)| WindowCursor::new(at, it, self.window_ms)));
         let totals = self.sources.iter().map(|it| it.counts.iter().map(|c| c.1 as u64).sum());
         let totals = LazyCell::new(|| totals.collect::<Vec<u64>>());
-        let mut chosen = Chosen::default();
+        let mut chosen = ChosenShares::default();
         let mut shares = Vec::new();
         loop {
             all.retain(|it| it.window.is_some());
@@ -101,7 +101,12 @@ impl Windows<'_> {
 
     /// Takes many windows at once where one copy is alone, or one of each server of a pair. Returns
     /// whether there were any.
-    fn take_run(&self, current: &mut [Position<'_>], most: usize, out: &mut Vec<Share>) -> bool {
+    fn take_run(
+        &self,
+        current: &mut [WindowCursor<'_>],
+        most: usize,
+        out: &mut Vec<WindowShare>,
+    ) -> bool {
         let length = match current {
             [only] if only.has_raw_floats() && most > 0 => {
                 out.push(only.take(most));
@@ -123,9 +128,14 @@ impl Windows<'_> {
         length > 0
     }
 
-    /// [`Windows::join`] for regular windows, whose values always overlap.
-    fn join_servers(&self, both: [&Position<'_>; 2], length: usize, out: &mut Vec<Share>) {
-        let merit = |of: &Position<'_>, later| {
+    /// [`WindowChoice::join`] for regular windows, whose values always overlap.
+    fn join_servers(
+        &self,
+        both: [&WindowCursor<'_>; 2],
+        length: usize,
+        out: &mut Vec<WindowShare>,
+    ) {
+        let merit = |of: &WindowCursor<'_>, later| {
             (self.strength(of.source.values.values[of.at + later]), of.count(later))
         };
         let best = |later| usize::from(merit(both[1], later) > merit(both[0], later));
@@ -141,9 +151,9 @@ impl Windows<'_> {
     /// The share of a counter, whose increases do not depend on how many samples show them. Copies
     /// with different samples end a window at different values, so a change between them is
     /// inexact. The copy with the most samples in all therefore stays, up to its gaps.
-    fn steady<'s>(&self, shares: &'s [Share], totals: &[u64]) -> &'s Share {
+    fn steady<'s>(&self, shares: &'s [WindowShare], totals: &[u64]) -> &'s WindowShare {
         let best = &shares[0];
-        let Source { resolution_ms, replica, .. } = self.sources[best.source];
+        let DecodedCopy { resolution_ms, replica, .. } = self.sources[best.source];
         let alike = shares.iter().filter(|share| {
             let source = &self.sources[share.source];
             (source.resolution_ms, source.replica) == (resolution_ms, replica)
@@ -167,7 +177,7 @@ impl Windows<'_> {
 
     /// The raw samples that a full copy of this window has. Chunks outside of the query were not
     /// fetched, so in a clipped window a finer copy may only seem to have fewer.
-    fn count_min(&self, shares: &[Share]) -> u64 {
+    fn count_min(&self, shares: &[WindowShare]) -> u64 {
         let Some(fullest) = shares.iter().max_by_key(|share| share.count) else { return 0 };
         if !self.is_clipped(fullest.window) {
             return fullest.count;
@@ -182,9 +192,10 @@ impl Windows<'_> {
     }
 
     /// Adds the values of a window that several copies have, which are sorted best first.
-    fn join(&self, shares: &[Share], count_min: u64, chosen: &mut Chosen) {
+    fn join(&self, shares: &[WindowShare], count_min: u64, chosen: &mut ChosenShares) {
         let best = &shares[0];
-        let mut taken: Vec<Taken> = best.values.clone().map(|at| self.taken(best, at)).collect();
+        let mut taken: Vec<TakenValue> =
+            best.values.clone().map(|at| self.taken(best, at)).collect();
         for other in &shares[1..] {
             let before = taken.len();
             let extreme = taken.iter().map(|one| one.strength).fold(f64::NEG_INFINITY, f64::max);
@@ -209,21 +220,21 @@ impl Windows<'_> {
         }
         taken.sort_by(|a, b| a.last_ms.cmp(&b.last_ms).then(b.strength.total_cmp(&a.strength)));
         taken.dedup_by_key(|one| one.last_ms);
-        chosen.shares.extend(taken.iter().map(|one| Share {
+        chosen.shares.extend(taken.iter().map(|one| WindowShare {
             source: one.source,
             values: one.at..one.at + 1,
             ..best.clone()
         }));
     }
 
-    fn taken(&self, share: &Share, at: usize) -> Taken {
+    fn taken(&self, share: &WindowShare, at: usize) -> TakenValue {
         let source = &self.sources[share.source];
         let strength = match source.values.histograms.get(at) {
             Some(_) => f64::NEG_INFINITY,
             None => self.strength(source.values.values[at]),
         };
         let last_ms = source.values.timestamps[at];
-        Taken { source: share.source, at, first_ms: source.first_ms(at), last_ms, strength }
+        TakenValue { source: share.source, at, first_ms: source.first_ms(at), last_ms, strength }
     }
 
     #[inline]
@@ -238,10 +249,10 @@ impl Windows<'_> {
 
     /// Whether a share that overlaps the best one may have samples of the same server that the
     /// result lacks.
-    fn conflicts(&self, best: &Share, other: &Share, count_min: u64) -> bool {
+    fn conflicts(&self, best: &WindowShare, other: &WindowShare, count_min: u64) -> bool {
         let adds_up = matches!(self.wanted.aggregate, Aggregate::Average | Aggregate::Sum);
         if !adds_up
-            || self.reading == Reading::Instant
+            || self.reading == ReadPurpose::Instant
             || other.count == 0
             || self.sources[best.source].replica != self.sources[other.source].replica
         {
@@ -255,7 +266,7 @@ impl Windows<'_> {
     }
 
     /// The sum of the raw floats.
-    fn sum_of(&self, share: &Share) -> f64 {
+    fn sum_of(&self, share: &WindowShare) -> f64 {
         let values = &self.sources[share.source].values;
         let sums = share.values.clone().map(|at| match self.wanted.aggregate {
             Aggregate::Average => values.values[at] * values.count(at),
@@ -266,7 +277,7 @@ impl Windows<'_> {
 }
 
 /// A value, and the time within which its raw samples lie.
-struct Taken {
+struct TakenValue {
     source: usize,
     at: usize,
     first_ms: i64,
@@ -275,8 +286,8 @@ struct Taken {
     strength: f64,
 }
 
-impl Taken {
-    fn is_apart_from(&self, other: &Taken) -> bool {
+impl TakenValue {
+    fn is_apart_from(&self, other: &TakenValue) -> bool {
         self.last_ms < other.first_ms || other.last_ms < self.first_ms
     }
 }

@@ -9,7 +9,7 @@ use proto::FloatHistogram;
 use proto::histogram::CounterResetHint;
 use query::Columns;
 
-use super::Cursor;
+use super::ServerCursor;
 use super::windows::common_base;
 
 /// How much older the values of one server may be, for a reset that both see to count once.
@@ -17,18 +17,18 @@ const LAG_MS_MAX: i64 = 300_000;
 
 /// A value of one server. For a native histogram it is the count.
 #[derive(Clone, Copy)]
-struct Reading<'c> {
-    cursor: Cursor<'c>,
+struct ServerValue<'c> {
+    cursor: ServerCursor<'c>,
     time_ms: i64,
     value: f64,
 }
 
-impl<'c> Reading<'c> {
+impl<'c> ServerValue<'c> {
     /// `None` for a stale marker and other values that are no number.
-    fn of(cursor: Cursor<'c>) -> Option<Reading<'c>> {
+    fn of(cursor: ServerCursor<'c>) -> Option<ServerValue<'c>> {
         let time_ms = cursor.time_ms()?;
         let value = cursor.number();
-        value.is_finite().then_some(Reading { cursor, time_ms, value })
+        value.is_finite().then_some(ServerValue { cursor, time_ms, value })
     }
 
     fn histogram(self) -> Option<&'c Arc<FloatHistogram>> {
@@ -36,9 +36,11 @@ impl<'c> Reading<'c> {
     }
 
     /// The server's values before this one and since a time, the latest first.
-    fn earlier(self, since_ms: i64) -> impl Iterator<Item = Reading<'c>> {
+    fn earlier(self, since_ms: i64) -> impl Iterator<Item = ServerValue<'c>> {
         let cursors = std::iter::successors(self.cursor.previous(), |cursor| cursor.previous());
-        cursors.take_while(move |cursor| cursor.time_ms() >= Some(since_ms)).filter_map(Reading::of)
+        cursors
+            .take_while(move |cursor| cursor.time_ms() >= Some(since_ms))
+            .filter_map(ServerValue::of)
     }
 
     /// Whether the server saw a reset since a time.
@@ -53,7 +55,7 @@ impl<'c> Reading<'c> {
 }
 
 /// What happened to the counter between two values of the answer.
-enum Step {
+enum CounterStep {
     /// The new value differs from the last one as the servers saw them.
     AsSeen,
     Increase(f64),
@@ -70,8 +72,8 @@ struct Shift {
 
 /// The state of one counter in the answer.
 #[derive(Default)]
-pub(super) struct Counter<'c> {
-    last: Option<Reading<'c>>,
+pub(super) struct PairCounter<'c> {
+    last: Option<ServerValue<'c>>,
     shift: Option<Shift>,
     /// The last histogram of the answer.
     histogram: Option<Arc<FloatHistogram>>,
@@ -81,10 +83,10 @@ pub(super) struct Counter<'c> {
     echo_until_ms: Option<i64>,
 }
 
-impl<'c> Counter<'c> {
+impl<'c> PairCounter<'c> {
     /// Corrects the sample that was just appended to `columns`.
-    pub(super) fn correct(&mut self, sample: Cursor<'c>, columns: &mut Columns) {
-        let Some(new) = Reading::of(sample) else { return };
+    pub(super) fn correct(&mut self, sample: ServerCursor<'c>, columns: &mut Columns) {
+        let Some(new) = ServerValue::of(sample) else { return };
         let Some(old) = self.last.replace(new) else {
             self.histogram = new.histogram().cloned();
             return;
@@ -108,7 +110,11 @@ impl<'c> Counter<'c> {
                 self.histogram = Some(shown);
             }
             (_, seen) => {
-                *self = Counter { last: Some(new), histogram: seen.cloned(), ..Counter::default() };
+                *self = PairCounter {
+                    last: Some(new),
+                    histogram: seen.cloned(),
+                    ..PairCounter::default()
+                };
             }
         }
     }
@@ -116,11 +122,11 @@ impl<'c> Counter<'c> {
     /// Appends up to `length` floats that follow the last one and do not fall. Returns how many.
     pub(super) fn append_rising(
         &mut self,
-        first: Cursor<'c>,
+        first: ServerCursor<'c>,
         length: usize,
         columns: &mut Columns,
     ) -> usize {
-        let Cursor { samples, at } = first;
+        let ServerCursor { samples, at } = first;
         if !samples.histograms.is_empty() || !samples.values[at - 1].is_finite() {
             return 0;
         }
@@ -129,43 +135,43 @@ impl<'c> Counter<'c> {
         let base = columns.len();
         columns.append(samples, at..at + length);
         columns.values[base..].iter_mut().for_each(|value| *value = self.shown(*value));
-        self.last = Reading::of(Cursor { samples, at: at + length - 1 });
+        self.last = ServerValue::of(ServerCursor { samples, at: at + length - 1 });
         length
     }
 
     /// The step between two values of one server.
-    fn next(&mut self, old: Reading<'_>, new: Reading<'_>) -> Step {
+    fn next(&mut self, old: ServerValue<'_>, new: ServerValue<'_>) -> CounterStep {
         if new.value >= old.value {
-            return Step::AsSeen;
+            return CounterStep::AsSeen;
         }
         let is_echo = self.echo_until_ms.take().is_some_and(|until_ms| new.time_ms <= until_ms);
-        if is_echo { Step::Increase(new.value) } else { Step::Reset }
+        if is_echo { CounterStep::Increase(new.value) } else { CounterStep::Reset }
     }
 
     /// The step from the last value of one server to the first one of the other.
-    fn change(&mut self, old: Reading<'_>, new: Reading<'_>) -> Step {
+    fn change(&mut self, old: ServerValue<'_>, new: ServerValue<'_>) -> CounterStep {
         self.echo_until_ms = None;
         if let Some([old_base, new_base]) = common_base([old.cursor, new.cursor]) {
             let shown = old.value - old_base.number();
-            return Step::Increase((new.value - new_base.number() - shown).max(0.0));
+            return CounterStep::Increase((new.value - new_base.number() - shown).max(0.0));
         }
         let resolution_ms = new.cursor.samples.resolution_ms(new.cursor.at);
         let since_ms = old.time_ms.saturating_sub(LAG_MS_MAX.max(resolution_ms));
         let Some(base) = new.earlier(since_ms).find(|base| base.time_ms <= old.time_ms) else {
             // Nothing compares the servers. A reset begins at 0, and a lag is near the old value.
             let is_reset = new.value < old.value / 2.0 && !old.is_downsampled();
-            return if is_reset { Step::Reset } else { at_least_level(old, new) };
+            return if is_reset { CounterStep::Reset } else { at_least_level(old, new) };
         };
         if base.value <= old.value && old.value <= new.value {
-            return Step::AsSeen;
+            return CounterStep::AsSeen;
         }
         if new.value < base.value {
             // The new server sees a reset now. The old one has seen it if its value is low, too.
             let is_reset = new.value < old.value && old.value >= base.value / 2.0;
-            return if is_reset { Step::Reset } else { at_least_level(old, new) };
+            return if is_reset { CounterStep::Reset } else { at_least_level(old, new) };
         }
         match (old.fell_since(since_ms), new.fell_since(since_ms)) {
-            (false, true) if new.value < old.value => return Step::Reset,
+            (false, true) if new.value < old.value => return CounterStep::Reset,
             (true, false) if base.value > old.value => {
                 self.echo_until_ms = Some(old.time_ms.saturating_add(LAG_MS_MAX));
             }
@@ -174,17 +180,17 @@ impl<'c> Counter<'c> {
         // The servers disagree, so only the new one's own values tell the increase.
         let share =
             new.time_ms.abs_diff(old.time_ms) as f64 / new.time_ms.abs_diff(base.time_ms) as f64;
-        Step::Increase((new.value - base.value) * share)
+        CounterStep::Increase((new.value - base.value) * share)
     }
 
-    fn float(&mut self, old: f64, new: f64, step: &Step) -> f64 {
+    fn float(&mut self, old: f64, new: f64, step: &CounterStep) -> f64 {
         let last = self.shown(old);
         self.shift = match step {
-            Step::AsSeen => self.shift,
-            Step::Increase(increase) => Some(Shift { seen: new, shown: last + increase }),
-            Step::Reset if new < last => None,
+            CounterStep::AsSeen => self.shift,
+            CounterStep::Increase(increase) => Some(Shift { seen: new, shown: last + increase }),
+            CounterStep::Reset if new < last => None,
             // The answer cannot fall to this value, but it keeps the increase.
-            Step::Reset => Some(Shift { seen: new, shown: last + new }),
+            CounterStep::Reset => Some(Shift { seen: new, shown: last + new }),
         };
         self.shown(new)
     }
@@ -199,17 +205,17 @@ impl<'c> Counter<'c> {
         &mut self,
         base: &FloatHistogram,
         seen: &FloatHistogram,
-        step: &Step,
+        step: &CounterStep,
     ) -> Arc<FloatHistogram> {
         match step {
-            Step::AsSeen => {}
-            Step::Increase(_) => {
+            CounterStep::AsSeen => {}
+            CounterStep::Increase(_) => {
                 self.histogram_shift = self.histogram.as_deref().and_then(|last| {
                     let mut shift = last.clone();
                     shift.subtract(base).ok().map(|_| shift)
                 });
             }
-            Step::Reset => {
+            CounterStep::Reset => {
                 self.histogram_shift = None;
                 let counter_reset_hint = CounterResetHint::Reset;
                 return Arc::new(FloatHistogram { counter_reset_hint, ..seen.clone() });
@@ -224,7 +230,7 @@ impl<'c> Counter<'c> {
         seen: &Arc<FloatHistogram>,
     ) -> Arc<FloatHistogram> {
         if self.histogram_shift.is_some() && seen.is_reset_after(before) {
-            return self.first_histogram(seen, seen, &Step::Reset);
+            return self.first_histogram(seen, seen, &CounterStep::Reset);
         }
         if self.histogram_shift.is_some() { self.shifted(seen) } else { seen.clone() }
     }
@@ -240,7 +246,7 @@ impl<'c> Counter<'c> {
 }
 
 /// The histogram that the new server has, or would have, at the time of the old one's value.
-fn counterpart(old: Reading<'_>, new: Reading<'_>) -> Option<Arc<FloatHistogram>> {
+fn counterpart(old: ServerValue<'_>, new: ServerValue<'_>) -> Option<Arc<FloatHistogram>> {
     let Some(bases) = common_base([old.cursor, new.cursor]) else {
         let same = new.earlier(old.time_ms).find(|it| it.time_ms == old.time_ms)?;
         return same.histogram().filter(|_| same.value <= new.value).cloned();
@@ -253,6 +259,6 @@ fn counterpart(old: Reading<'_>, new: Reading<'_>) -> Option<Arc<FloatHistogram>
 }
 
 /// The step for a change of server that is no reset, and whose increase nothing else tells.
-fn at_least_level(old: Reading<'_>, new: Reading<'_>) -> Step {
-    if new.value >= old.value { Step::AsSeen } else { Step::Increase(0.0) }
+fn at_least_level(old: ServerValue<'_>, new: ServerValue<'_>) -> CounterStep {
+    if new.value >= old.value { CounterStep::AsSeen } else { CounterStep::Increase(0.0) }
 }

@@ -10,7 +10,7 @@ use journal::planted;
 use proto::is_stale;
 use query::Columns;
 
-use super::{Cursor, DEFAULT_INTERVAL_MS, LOOKBACK_MS};
+use super::{DEFAULT_INTERVAL_MS, LOOKBACK_MS, ServerCursor};
 use crate::read::decode::shortcuts::regular_length;
 
 /// Most servers that are compared at once. The work grows with the square of their number.
@@ -39,7 +39,7 @@ pub struct Scrape {
 
 /// What is known about the series of one metric and one target.
 #[derive(Debug, Default)]
-pub struct Family {
+pub struct PairFamily {
     /// Most servers that have one of the series.
     servers: usize,
     /// The servers that share one. Others may be shards, or scrape a namesake at another site.
@@ -58,9 +58,9 @@ enum ScrapedBy {
     SameServer,
 }
 
-impl Family {
+impl PairFamily {
     /// Adds what another series has shown.
-    pub fn add(&mut self, other: Family) {
+    pub fn add(&mut self, other: PairFamily) {
         self.servers = self.servers.max(other.servers);
         self.partners.extend(other.partners);
         for (scrape, servers) in other.successors {
@@ -82,7 +82,7 @@ impl Family {
         }
         for scrape in self.successors.keys() {
             let at = up.timestamps.partition_point(|time_ms| *time_ms < scrape.time_ms);
-            let Some(last) = (Cursor { samples: up, at }).previous() else { continue };
+            let Some(last) = (ServerCursor { samples: up, at }).previous() else { continue };
             let interval_ms = last.scrape_interval_ms().unwrap_or(DEFAULT_INTERVAL_MS);
             let is_recent = scrape.time_ms - up.timestamps[last.at] < interval_ms * 3 / 2;
             let by = match scrape.server == server {
@@ -132,7 +132,7 @@ pub struct Dispute {
 #[derive(Clone, Copy)]
 pub struct Copies<'c> {
     pub samples: &'c [Columns],
-    /// The server of each copy. They are needed only together with a [`Family`].
+    /// The server of each copy. They are needed only together with a [`PairFamily`].
     pub servers: &'c [u64],
     /// Samples before this time were not read.
     pub start_ms: i64,
@@ -140,13 +140,13 @@ pub struct Copies<'c> {
 
 impl Copies<'_> {
     /// What the series shows about its family. Reports each time at which its end is in doubt.
-    pub fn survey(self, mut report: impl FnMut(Dispute)) -> Family {
+    pub fn survey(self, mut report: impl FnMut(Dispute)) -> PairFamily {
         let servers = (0..self.samples.len()).filter(|copy| self.is_labeled(*copy)).count();
-        let mut family = Family { servers, ..Family::default() };
+        let mut family = PairFamily { servers, ..PairFamily::default() };
         for own in self.servers {
             family.partners.extend(self.servers.iter().map(|other| [*own, *other]));
         }
-        let mut walk = Walk::new(self);
+        let mut walk = ServerWalk::new(self);
         while walk.advance() {
             let is_disputed = walk.is_new() || walk.latest().any(|(_, it)| walk.is_denial(it));
             if is_disputed {
@@ -177,8 +177,8 @@ impl Copies<'_> {
 
     /// The times at which the series ends, ascending. `newest_ms` is a time that some sender has
     /// passed, so that a sample which was due long before is not on its way any more.
-    pub fn ends(self, family: &Family, newest_ms: i64) -> Vec<i64> {
-        let mut walk = Walk::new(self);
+    pub fn ends(self, family: &PairFamily, newest_ms: i64) -> Vec<i64> {
+        let mut walk = ServerWalk::new(self);
         let mut ends = Vec::from_iter(walk.markers().map(|marker| marker.time_ms).min());
         while walk.advance() {
             if walk.begins() && walk.scrapes().all(|scrape| family.is_after_restart(scrape)) {
@@ -211,22 +211,23 @@ impl Copies<'_> {
 }
 
 /// Steps through the values of all servers in order of time.
-struct Walk<'c> {
+struct ServerWalk<'c> {
     copies: Copies<'c>,
     /// The time of the current value, and that of the next one.
     time_ms: i64,
     until_ms: i64,
     /// The first sample of each copy after the current value.
-    next: Vec<Cursor<'c>>,
+    next: Vec<ServerCursor<'c>>,
     /// When the series last began, if that was within the read.
     began_ms: Option<i64>,
     interval_ms: i64,
 }
 
-impl<'c> Walk<'c> {
-    fn new(copies: Copies<'c>) -> Walk<'c> {
-        let next = Vec::from_iter(copies.samples.iter().map(|samples| Cursor { samples, at: 0 }));
-        Walk {
+impl<'c> ServerWalk<'c> {
+    fn new(copies: Copies<'c>) -> ServerWalk<'c> {
+        let next =
+            Vec::from_iter(copies.samples.iter().map(|samples| ServerCursor { samples, at: 0 }));
+        ServerWalk {
             copies,
             time_ms: i64::MIN,
             until_ms: next_value_ms(&next),
@@ -244,7 +245,7 @@ impl<'c> Walk<'c> {
         self.time_ms = self.last_calm_ms().max(self.until_ms);
         self.skip_to(self.time_ms.saturating_sub(1));
         let around = self.latest().map(|(_, it)| it).chain(self.next.iter().copied());
-        let known_ms = around.filter_map(Cursor::scrape_interval_ms).min();
+        let known_ms = around.filter_map(ServerCursor::scrape_interval_ms).min();
         self.interval_ms = known_ms.unwrap_or(self.interval_ms).min(LOOKBACK_MS);
         let goes_on = self.latest().any(|(_, it)| {
             let resumes = self.is_within(it.value_ms(), LOOKBACK_MS)
@@ -270,17 +271,17 @@ impl<'c> Walk<'c> {
             self.began_ms.map_or(i64::MAX, |began_ms| self.time_ms.saturating_sub(began_ms));
         let gap_ms = LOOKBACK_MS.min(age_ms / 5 * 2);
         let mut event_ms = i64::MAX;
-        for &Cursor { samples, at } in &self.next {
+        for &ServerCursor { samples, at } in &self.next {
             let mut calm = 0;
             if at > 0 && !is_stale(samples.values[at - 1]) {
-                let until = Cursor { samples, at }.after(event_ms).at;
+                let until = ServerCursor { samples, at }.after(event_ms).at;
                 calm = regular_length(samples, at..until, 0..=gap_ms - 1);
             }
             event_ms = samples.timestamps.get(at + calm).map_or(event_ms, |ms| event_ms.min(*ms));
         }
         let last =
             self.next.iter().filter_map(|it| it.after(event_ms.saturating_sub(1)).previous());
-        last.filter_map(Cursor::time_ms).max().unwrap_or(i64::MIN)
+        last.filter_map(ServerCursor::time_ms).max().unwrap_or(i64::MIN)
     }
 
     fn skip_to(&mut self, time_ms: i64) {
@@ -288,7 +289,7 @@ impl<'c> Walk<'c> {
     }
 
     /// The latest sample of each copy that has one so far.
-    fn latest(&self) -> impl Iterator<Item = (usize, Cursor<'c>)> {
+    fn latest(&self) -> impl Iterator<Item = (usize, ServerCursor<'c>)> {
         self.next.iter().enumerate().filter_map(|(copy, next)| Some((copy, next.previous()?)))
     }
 
@@ -321,15 +322,15 @@ impl<'c> Walk<'c> {
     }
 
     /// Whether a server with this latest sample has the series, and has missed no scrape.
-    fn is_showing(&self, latest: Cursor<'_>) -> bool {
+    fn is_showing(&self, latest: ServerCursor<'_>) -> bool {
         self.is_within(latest.value_ms(), self.interval_ms * 6 / 5)
     }
 
-    fn is_denial(&self, latest: Cursor<'_>) -> bool {
+    fn is_denial(&self, latest: ServerCursor<'_>) -> bool {
         latest.is_stale() && self.is_within(latest.time_ms(), LOOKBACK_MS)
     }
 
-    fn is_awaited(&self, latest: Cursor<'_>) -> bool {
+    fn is_awaited(&self, latest: ServerCursor<'_>) -> bool {
         self.is_within(latest.value_ms(), LOOKBACK_MS)
             && !self.is_within(latest.next().time_ms(), self.interval_ms * 6 / 5)
     }
@@ -339,12 +340,12 @@ impl<'c> Walk<'c> {
     fn is_missing_in(&self, scrape: Scrape) -> bool {
         let copy = self.copies.servers.iter().position(|server| *server == scrape.server);
         let next = copy.map(|copy| self.next[copy].after(scrape.time_ms));
-        let latest = next.and_then(Cursor::previous);
+        let latest = next.and_then(ServerCursor::previous);
         if latest.is_some_and(|it| it.time_ms() == Some(scrape.time_ms)) {
-            return latest.is_some_and(Cursor::is_stale);
+            return latest.is_some_and(ServerCursor::is_stale);
         }
         // The series of an exporter with its own timestamps do not share those of a scrape.
-        let mut around_ms = latest.into_iter().chain(next).filter_map(Cursor::value_ms);
+        let mut around_ms = latest.into_iter().chain(next).filter_map(ServerCursor::value_ms);
         let near_ms = (self.interval_ms * 9 / 10).unsigned_abs();
         if around_ms.any(|time_ms| time_ms.abs_diff(scrape.time_ms) < near_ms) {
             return false;
@@ -357,7 +358,7 @@ impl<'c> Walk<'c> {
     }
 
     /// When a stale marker takes effect: once no other server keeps the series alive.
-    fn end_after(&self, marker: Scrape, family: &Family, newest_ms: i64) -> i64 {
+    fn end_after(&self, marker: Scrape, family: &PairFamily, newest_ms: i64) -> i64 {
         if planted!("any-marker-ends-a-pair") {
             return marker.time_ms;
         }
@@ -385,7 +386,7 @@ impl<'c> Walk<'c> {
 }
 
 /// The time of the first value from these samples on; `i64::MAX` if there is none.
-fn next_value_ms(cursors: &[Cursor<'_>]) -> i64 {
+fn next_value_ms(cursors: &[ServerCursor<'_>]) -> i64 {
     let values = cursors.iter().filter_map(|first| {
         let mut later = std::iter::successors(Some(*first), |it| Some(it.next()));
         later.find(|it| !it.is_stale())?.time_ms()

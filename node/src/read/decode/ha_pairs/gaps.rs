@@ -31,30 +31,30 @@ fn keeps_distance(times: &[i64], distance_ms: i64) -> bool {
 
 /// A time between two values in which scrapes were due.
 #[derive(Clone, Copy)]
-struct Gap {
+struct ScrapeGap {
     before_ms: i64,
     after_ms: i64,
     first_due_ms: i64,
     last_due_ms: i64,
 }
 
-impl Gap {
-    fn new(before_ms: i64, after_ms: i64, interval_ms: i64) -> Gap {
+impl ScrapeGap {
+    fn new(before_ms: i64, after_ms: i64, interval_ms: i64) -> ScrapeGap {
         let first_due_ms = before_ms.saturating_add(interval_ms);
         let last_due_ms = after_ms.saturating_sub(interval_ms).max(first_due_ms);
-        Gap { before_ms, after_ms, first_due_ms, last_due_ms }
+        ScrapeGap { before_ms, after_ms, first_due_ms, last_due_ms }
     }
 }
 
 /// The gaps of one server in order, including those before its first value and after its last one.
-pub(super) struct Gaps {
-    all: Vec<Gap>,
+pub(super) struct ScrapeGaps {
+    all: Vec<ScrapeGap>,
     /// Servers that scrape at the same moments differ by less than this.
     jitter_ms: i64,
 }
 
-impl Gaps {
-    pub(super) fn of(samples: &Columns, usual_ms: i64) -> Gaps {
+impl ScrapeGaps {
+    pub(super) fn of(samples: &Columns, usual_ms: i64) -> ScrapeGaps {
         let mut all = Vec::new();
         let mut interval_ms = usual_ms;
         let mut before_ms = i64::MIN;
@@ -73,15 +73,15 @@ impl Gaps {
                     interval_ms = distance_ms.min(usual_ms);
                 }
                 if distance_ms - interval_ms > interval_ms / 2 {
-                    all.push(Gap::new(before_ms, time_ms, interval_ms));
+                    all.push(ScrapeGap::new(before_ms, time_ms, interval_ms));
                 }
             }
             let usual = interval_ms - interval_ms / 8..=interval_ms.saturating_add(interval_ms / 8);
             rest.start += regular_length(samples, rest.clone(), usual);
             before_ms = samples.timestamps[rest.start - 1];
         }
-        all.push(Gap::new(before_ms, i64::MAX, interval_ms));
-        Gaps { all, jitter_ms: usual_ms / 20 }
+        all.push(ScrapeGap::new(before_ms, i64::MAX, interval_ms));
+        ScrapeGaps { all, jitter_ms: usual_ms / 20 }
     }
 
     /// From the first missed scrape of each gap to the last one.
@@ -90,7 +90,7 @@ impl Gaps {
     }
 
     /// The gaps with a scrape that was due in a range.
-    fn within(&self, range_ms: &RangeInclusive<i64>) -> &[Gap] {
+    fn within(&self, range_ms: &RangeInclusive<i64>) -> &[ScrapeGap] {
         let later =
             &self.all[self.all.partition_point(|gap| gap.last_due_ms < *range_ms.start())..];
         &later[..later.partition_point(|gap| gap.first_due_ms <= *range_ms.end())]
@@ -105,9 +105,9 @@ impl Gaps {
 
     /// Whether all scrapes that it has missed in a range lie in gaps of another server, as when the
     /// series begins or ends.
-    fn are_shared_by(&self, theirs: &[Gap], range_ms: &RangeInclusive<i64>) -> bool {
+    fn are_shared_by(&self, theirs: &[ScrapeGap], range_ms: &RangeInclusive<i64>) -> bool {
         let (start_ms, end_ms) = range_ms.clone().into_inner();
-        let is_empty = |gap: &Gap| gap.before_ms < start_ms && end_ms < gap.after_ms;
+        let is_empty = |gap: &ScrapeGap| gap.before_ms < start_ms && end_ms < gap.after_ms;
         self.within(range_ms).iter().all(|own| {
             let first_ms = own.first_due_ms.max(start_ms).saturating_sub(self.jitter_ms);
             let last_ms = own.last_due_ms.min(end_ms).saturating_add(self.jitter_ms);
@@ -120,22 +120,22 @@ impl Gaps {
 }
 
 /// The first server that lacks no scrape of a range which another one has.
-pub(super) fn server_for(servers: &[Gaps], range_ms: &RangeInclusive<i64>) -> Option<usize> {
+pub(super) fn server_for(servers: &[ScrapeGaps], range_ms: &RangeInclusive<i64>) -> Option<usize> {
     first_sharing(servers, range_ms, |other| other.within(range_ms))
 }
 
 /// The same, where a scrape at an edge of the range may have been due for only one of the servers.
 pub(super) fn nearest_server_for(
-    servers: &[Gaps],
+    servers: &[ScrapeGaps],
     range_ms: &RangeInclusive<i64>,
 ) -> Option<usize> {
     first_sharing(servers, range_ms, |other| &other.all)
 }
 
 fn first_sharing(
-    servers: &[Gaps],
+    servers: &[ScrapeGaps],
     range_ms: &RangeInclusive<i64>,
-    gaps_of: impl Fn(&Gaps) -> &[Gap],
+    gaps_of: impl Fn(&ScrapeGaps) -> &[ScrapeGap],
 ) -> Option<usize> {
     (0..servers.len()).find(|own| {
         let mut others = servers[..*own].iter().chain(&servers[own + 1..]);
@@ -150,7 +150,7 @@ mod tests {
     use super::*;
 
     /// A character for each scrape: `1` is a value, `x` a stale marker, and `-` nothing.
-    fn gaps(scrapes: &str, offset_ms: i64) -> Gaps {
+    fn gaps(scrapes: &str, offset_ms: i64) -> ScrapeGaps {
         let mut samples = Columns::default();
         for (time_ms, scrape) in (offset_ms..).step_by(30_000).zip(scrapes.chars()) {
             match scrape {
@@ -159,7 +159,7 @@ mod tests {
                 _ => {}
             }
         }
-        Gaps::of(&samples, 30_000)
+        ScrapeGaps::of(&samples, 30_000)
     }
 
     #[test]
@@ -201,7 +201,7 @@ mod tests {
         let times_ms = (0..6_000).step_by(60).chain((6_000..6_300).step_by(15));
         times_ms.filter(|ms| *ms != 6_150).for_each(|time_ms| samples.push(time_ms, 1.0));
         let found =
-            Vec::from_iter(Gaps::of(&samples, 60).missed_ms().skip(1).map(|it| *it.start()));
+            Vec::from_iter(ScrapeGaps::of(&samples, 60).missed_ms().skip(1).map(|it| *it.start()));
         assert_eq!(found, [6_150, 6_300]);
     }
 

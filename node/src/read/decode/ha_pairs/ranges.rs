@@ -12,10 +12,10 @@ use journal::planted;
 use query::queryable::{Ranges, Substitute};
 use query::{Aggregate, Columns};
 
-use super::gaps::{Gaps, nearest_server_for, server_for, usual_interval_ms};
-use super::{Cursor, DEFAULT_INTERVAL_MS, LOOKBACK_MS};
+use super::gaps::{ScrapeGaps, nearest_server_for, server_for, usual_interval_ms};
+use super::{DEFAULT_INTERVAL_MS, LOOKBACK_MS, ServerCursor};
 use crate::read::context::{QuerySlot, ReadError};
-use crate::read::decode::samples::{Replica, Wanted, follow_replicas, read_each, read_wanted};
+use crate::read::decode::samples::{Replica, SampleSpec, follow_replicas, read_each, read_wanted};
 
 /// With fewer samples, the usual distance may be a gap.
 const SAMPLES_MIN: usize = 4;
@@ -26,7 +26,7 @@ type Steps = Vec<Range<usize>>;
 /// Fills `columns` with the first server's raw samples, and returns the steps that need others.
 pub(crate) fn read_by_range(
     mut servers: Vec<Replica<'_>>,
-    wanted: &Wanted,
+    wanted: &SampleSpec,
     ranges: &Ranges,
     slot: &QuerySlot,
     columns: &mut Columns,
@@ -37,7 +37,7 @@ pub(crate) fn read_by_range(
     read_wanted(servers[0].raw.iter().copied(), wanted, slot, columns)?;
     let own_ms = usual_interval_ms(&columns.timestamps);
     let known_ms = own_ms.filter(|ms| columns.len() >= SAMPLES_MIN && *ms < LOOKBACK_MS);
-    let first = known_ms.map(|interval_ms| Gaps::of(columns, interval_ms));
+    let first = known_ms.map(|interval_ms| ScrapeGaps::of(columns, interval_ms));
     let open = open_steps(first.as_ref(), &servers[1..], ranges);
     if open.is_empty() {
         return Ok(Vec::new());
@@ -46,8 +46,8 @@ pub(crate) fn read_by_range(
     let others = read_each(&servers[1..], wanted, slot)?;
     let intervals_ms = others.iter().filter_map(|it| usual_interval_ms(&it.timestamps));
     let interval_ms = known_ms.or(intervals_ms.chain(own_ms).min()).unwrap_or(DEFAULT_INTERVAL_MS);
-    let mut gaps = vec![first.unwrap_or_else(|| Gaps::of(columns, interval_ms))];
-    gaps.extend(others.iter().map(|other| Gaps::of(other, interval_ms)));
+    let mut gaps = vec![first.unwrap_or_else(|| ScrapeGaps::of(columns, interval_ms))];
+    gaps.extend(others.iter().map(|other| ScrapeGaps::of(other, interval_ms)));
 
     let resets_ms = LazyCell::new(|| reset_times_ms(others.iter().chain([&*columns])));
     let mut chosen = vec![Steps::new(); servers.len()];
@@ -83,14 +83,14 @@ pub(crate) fn read_by_range(
 }
 
 /// The steps at which the other servers may have a scrape that the first one has missed.
-fn open_steps(first: Option<&Gaps>, others: &[Replica<'_>], ranges: &Ranges) -> Steps {
+fn open_steps(first: Option<&ScrapeGaps>, others: &[Replica<'_>], ranges: &Ranges) -> Steps {
     let chunks = others.iter().flat_map(|other| &other.raw);
     let start_ms = chunks.clone().map(|chunk| chunk.min_ms).min().unwrap_or(i64::MAX);
     let end_ms = chunks.map(|chunk| chunk.max_ms).max().unwrap_or(i64::MIN);
     let theirs = ranges.steps_over(start_ms..=end_ms);
     let always = first.is_none().then_some(i64::MIN..=i64::MAX);
     let mut open = Steps::new();
-    for missed_ms in first.into_iter().flat_map(Gaps::missed_ms).chain(always) {
+    for missed_ms in first.into_iter().flat_map(ScrapeGaps::missed_ms).chain(always) {
         let own = ranges.steps_over(missed_ms);
         add(&mut open, own.start.max(theirs.start)..own.end.min(theirs.end));
     }
@@ -106,7 +106,7 @@ fn without_close_samples(samples: &Columns, interval_ms: i64) -> Columns {
         let usual_ms = time_ms.abs_diff(*before_ms).min(interval_ms.unsigned_abs());
         if after_ms.abs_diff(*time_ms) < usual_ms - usual_ms / 10
             && at > from
-            && (at - 1..=at + 1).map(|at| Cursor { samples, at }.number()).is_sorted()
+            && (at - 1..=at + 1).map(|at| ServerCursor { samples, at }.number()).is_sorted()
         {
             kept.append(samples, from..at);
             from = at + 1;
@@ -120,7 +120,8 @@ fn reset_times_ms<'c>(servers: impl Iterator<Item = &'c Columns>) -> BTreeSet<i6
     let mut times_ms = BTreeSet::new();
     for samples in servers {
         let mut before = f64::NEG_INFINITY;
-        for value in (0..samples.len()).map(|at| Cursor { samples, at }).filter(|it| !it.is_stale())
+        for value in
+            (0..samples.len()).map(|at| ServerCursor { samples, at }).filter(|it| !it.is_stale())
         {
             if value.number() < std::mem::replace(&mut before, value.number()) {
                 times_ms.extend(value.time_ms());

@@ -28,16 +28,16 @@ fn columns(samples: &[(i64, f64)]) -> Columns {
     columns
 }
 
-fn wanted(aggregate: Aggregate, end_s: i64) -> Wanted {
+fn wanted(aggregate: Aggregate, end_s: i64) -> SampleSpec {
     let times = TimeRange { start_ms: i64::MIN, end_ms: end_s * 1000 };
-    Wanted { times, aggregate, resolution_max_ms: 0 }
+    SampleSpec { times, aggregate, resolution_max_ms: 0 }
 }
 
-fn read(first: &[(i64, f64)], second: &[(i64, f64)], wanted: Wanted) -> Samples {
+fn read(first: &[(i64, f64)], second: &[(i64, f64)], wanted: SampleSpec) -> Samples {
     let mut found = Columns::default();
     let samples = &[columns(first), columns(second)];
     let copies = ends::Copies { samples, servers: &[], start_ms: wanted.times.start_ms };
-    let ends_ms = copies.ends(&ends::Family::default(), i64::MIN);
+    let ends_ms = copies.ends(&ends::PairFamily::default(), i64::MIN);
     let [first, second] = samples.each_ref().map(|copy| with_ends(copy, &ends_ms, wanted.times));
     follow_one(&first, &second, &wanted, &mut found);
     found.timestamps.iter().map(|time| time / 1000).zip(found.values).collect()
@@ -89,7 +89,7 @@ fn reads_that_slide_over_a_pair_stay_with_one_server() {
                     all.iter().copied().filter(|(s, _)| (end_s - 299..=end_s).contains(s)),
                 )
             });
-            let found = read(&a, &b, Wanted { times, ..wanted(Aggregate::Average, end_s) });
+            let found = read(&a, &b, SampleSpec { times, ..wanted(Aggregate::Average, end_s) });
             found.last().unwrap().1
         });
         let mut servers = Vec::from_iter(latest);
@@ -143,7 +143,7 @@ fn a_rate_uses_one_server_alone_if_that_has_its_whole_range() {
         let [mut a, mut b] = [0, 12].map(|start_s| every(30, start_s, end_s, |time| time as f64));
         a.retain(|(time, _)| *time > end_s - 120 && !(301..600).contains(time));
         b.retain(|(time, _)| *time > end_s - 120);
-        let found = read(&a, &b, Wanted { times: range, ..wanted(Aggregate::Counter, end_s) });
+        let found = read(&a, &b, SampleSpec { times: range, ..wanted(Aggregate::Counter, end_s) });
         assert!(found == b || found == a && a.len() == 4, "at {end_s}: {found:?}");
     }
 }

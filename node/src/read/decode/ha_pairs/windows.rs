@@ -4,15 +4,15 @@
 //! and if the counter was reset meanwhile, an increase is lost. Both make the value too low. So
 //! near a gap, the server is right whose counter has risen more since both had a window in full.
 
-use super::Cursor;
+use super::ServerCursor;
 
 /// How many values back such a window is sought.
 pub const SOUGHT_MAX: usize = 12;
 
 /// Whether both are values of one window in which no server has missed scrapes.
-fn are_full(both: [Cursor<'_>; 2]) -> bool {
-    let count = |it: Cursor<'_>| it.samples.count(it.at);
-    let near = both.into_iter().chain(both.into_iter().filter_map(Cursor::previous));
+fn are_full(both: [ServerCursor<'_>; 2]) -> bool {
+    let count = |it: ServerCursor<'_>| it.samples.count(it.at);
+    let near = both.into_iter().chain(both.into_iter().filter_map(ServerCursor::previous));
     // The scrape interval need not divide the window.
     let count_min = near.map(count).fold(0.0, f64::max) - 1.0;
     both[0].time_ms() == both[1].time_ms() && both.into_iter().all(|it| count(it) >= count_min)
@@ -20,7 +20,7 @@ fn are_full(both: [Cursor<'_>; 2]) -> bool {
 
 /// How many values from these on are followed at once by another window, where both servers have
 /// both windows in full. None of them needs a change of server.
-pub(super) fn calm_run(own: Cursor<'_>, other: Cursor<'_>, most: usize) -> usize {
+pub(super) fn calm_run(own: ServerCursor<'_>, other: ServerCursor<'_>, most: usize) -> usize {
     if !are_full([own, other]) {
         return 0;
     }
@@ -41,7 +41,7 @@ pub(super) fn calm_run(own: Cursor<'_>, other: Cursor<'_>, most: usize) -> usize
 }
 
 /// The latest window up to these values that both servers have in full.
-pub(super) fn common_base(mut both: [Cursor<'_>; 2]) -> Option<[Cursor<'_>; 2]> {
+pub(super) fn common_base(mut both: [ServerCursor<'_>; 2]) -> Option<[ServerCursor<'_>; 2]> {
     for _ in 0..2 * SOUGHT_MAX {
         // Raw samples may fall. Without a count of several samples, nothing shows a gap.
         if both.iter().any(|it| it.samples.resolution_ms(it.at) == 0) {
@@ -58,7 +58,7 @@ pub(super) fn common_base(mut both: [Cursor<'_>; 2]) -> Option<[Cursor<'_>; 2]> 
 
 /// The previous value, unless a whole window is missing or the counter falls. The servers' totals
 /// may then differ by any amount.
-fn previous_in_run(value: Cursor<'_>) -> Option<Cursor<'_>> {
+fn previous_in_run(value: ServerCursor<'_>) -> Option<ServerCursor<'_>> {
     let previous = value.previous()?;
     let window_ms = value.samples.resolution_ms(value.at);
     let windows =
@@ -67,7 +67,7 @@ fn previous_in_run(value: Cursor<'_>) -> Option<Cursor<'_>> {
 }
 
 /// Whether `other` is a better value than the one that follows `own`.
-pub(super) fn has_risen_more<'c>(other: Cursor<'c>, own: Cursor<'c>) -> bool {
+pub(super) fn has_risen_more<'c>(other: ServerCursor<'c>, own: ServerCursor<'c>) -> bool {
     let next = own.next();
     next.time_ms() == other.time_ms()
         && common_base([own, other]).is_some_and(|[own_base, other_base]| {

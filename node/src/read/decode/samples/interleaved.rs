@@ -11,13 +11,13 @@ const CHECKED_SAMPLES: usize = 7;
 /// If several senders wrote the counter from `base` on, keeps one sample of each scrape and returns
 /// `true`. A counter that `may_fall` is checked throughout.
 pub(super) fn thin_out(columns: &mut Columns, base: usize, may_fall: bool) -> bool {
-    let counter = Counter { columns, base };
+    let counter = SenderCounter { columns, base };
     let has_false_reset = may_fall && (base + 1..columns.len()).any(|at| counter.falls_back(at));
     if !has_false_reset && !comes_in_bursts(&columns.timestamps[base..]) {
         return false;
     }
     let all = columns.split_off(base);
-    let counter = Counter { columns: &all, base: 0 };
+    let counter = SenderCounter { columns: &all, base: 0 };
     for at in 0..all.len() {
         if at == 0 || !counter.is_repeated(at) {
             columns.append(&all, at..at + 1);
@@ -45,12 +45,12 @@ fn comes_in_bursts(times: &[i64]) -> bool {
 }
 
 #[derive(Clone, Copy)]
-struct Counter<'c> {
+struct SenderCounter<'c> {
     columns: &'c Columns,
     base: usize,
 }
 
-impl Counter<'_> {
+impl SenderCounter<'_> {
     fn value(self, at: usize) -> f64 {
         self.columns.histograms.get(at).map_or(self.columns.values[at], |histogram| histogram.count)
     }
@@ -106,7 +106,7 @@ mod tests {
                     }
                 }
                 let found = thin_out(&mut columns, 1, true).then(|| {
-                    let counter = Counter { columns: &columns, base: 1 };
+                    let counter = SenderCounter { columns: &columns, base: 1 };
                     let values = (1..columns.len()).map(|at| counter.value(at).to_string());
                     Vec::from_iter(values).join(" ")
                 });

@@ -15,16 +15,17 @@ fn raw(chunks: &[Chunk]) -> Replica<'_> {
     Replica { raw: chunks.iter().map(Chunk::view).collect(), downsampled: Vec::new() }
 }
 
-fn wanted(start_ms: i64, end_ms: i64) -> Wanted {
+fn wanted(start_ms: i64, end_ms: i64) -> SampleSpec {
     let times = TimeRange { start_ms, end_ms };
-    Wanted { times, aggregate: Aggregate::Average, resolution_max_ms: 0 }
+    SampleSpec { times, aggregate: Aggregate::Average, resolution_max_ms: 0 }
 }
 
 fn read(replicas: &[Vec<Chunk>], start_ms: i64, end_ms: i64) -> Vec<(i64, f64)> {
     let mut columns = Columns::default();
     let replicas: Vec<Replica<'_>> = replicas.iter().map(|chunks| raw(chunks)).collect();
     let wanted = wanted(start_ms, end_ms);
-    read_replicas(&replicas, &wanted, Reading::Range, &QuerySlot::default(), &mut columns).unwrap();
+    read_replicas(&replicas, &wanted, ReadPurpose::Range, &QuerySlot::default(), &mut columns)
+        .unwrap();
     columns.timestamps.into_iter().zip(columns.values).collect()
 }
 
@@ -91,7 +92,7 @@ fn hints(chunks: &[&[(i64, f64)]], start_ms: i64) -> Vec<bool> {
     read_replicas(
         &[raw(&chunks)],
         &wanted(start_ms, 99),
-        Reading::Range,
+        ReadPurpose::Range,
         &QuerySlot::default(),
         &mut columns,
     )
@@ -155,8 +156,14 @@ fn earlier_samples_in_the_columns_stay() {
     let one = chunk(&[(1, 1.0)]);
     let copies = [one.clone(), one];
     let replicas = [raw(&copies)];
-    read_replicas(&replicas, &wanted(0, 9), Reading::Range, &QuerySlot::default(), &mut columns)
-        .unwrap();
+    read_replicas(
+        &replicas,
+        &wanted(0, 9),
+        ReadPurpose::Range,
+        &QuerySlot::default(),
+        &mut columns,
+    )
+    .unwrap();
     assert_eq!(columns.timestamps, [9, 1]);
 }
 

@@ -11,7 +11,7 @@ use journal::planted;
 use proto::{NodeId, TenantName};
 use storage::shards::{Found, ShardSet};
 
-use crate::read::context::shards::Share;
+use crate::read::context::shards::ShardShare;
 use crate::read::select::Located;
 
 /// A node with this much more than an even part passes shards on to their other replicas.
@@ -19,7 +19,7 @@ const LOAD_MAX: f64 = 1.1;
 const BALANCING_PASSES: usize = 6;
 
 /// Shards of one tenant whose samples are mostly on the same nodes.
-struct Class<'l> {
+struct ShardClass<'l> {
     tenant: &'l TenantName,
     /// Empty if no node has them.
     nodes: Vec<NodeId>,
@@ -33,15 +33,15 @@ pub(super) fn assign(
     located: &BTreeMap<NodeId, Located>,
     domains: &Domains,
     owners: impl Fn(&TenantName) -> BTreeMap<NodeId, ShardSet>,
-) -> BTreeMap<NodeId, Vec<Share>> {
+) -> BTreeMap<NodeId, Vec<ShardShare>> {
     let classes = classes(located, owners);
     let nodes = classes.iter().flat_map(|class| &class.nodes);
     let circle = Circle::of(nodes.copied().collect::<BTreeSet<_>>().into_iter(), domains);
     let counts = balanced(&classes, &circle);
     // A read can skip the copies of one domain, so a node has a share for each other domain.
-    let mut shares: BTreeMap<(NodeId, NodeId), Share> = BTreeMap::new();
+    let mut shares: BTreeMap<(NodeId, NodeId), ShardShare> = BTreeMap::new();
     let mut last_of_tenant = BTreeMap::new();
-    for (Class { tenant, nodes, shards, .. }, counts) in classes.iter().zip(counts) {
+    for (ShardClass { tenant, nodes, shards, .. }, counts) in classes.iter().zip(counts) {
         let evaluators = nodes.iter().zip(counts).flat_map(|(node, count)| repeat_n(*node, count));
         for (shard, node) in shards.iter().zip(evaluators) {
             let skipped = domains.of(circle.next_of(node, nodes));
@@ -52,7 +52,7 @@ pub(super) fn assign(
         }
     }
     // The bucket or a silent node may have series of the remaining shards and tenants.
-    for Class { tenant, shards, .. } in classes.iter().filter(|class| class.nodes.is_empty()) {
+    for ShardClass { tenant, shards, .. } in classes.iter().filter(|class| class.nodes.is_empty()) {
         let share = shares.entry(last_of_tenant[tenant]).or_default();
         share.shards.by_tenant.entry((*tenant).clone()).or_default().add(shards);
     }
@@ -62,7 +62,7 @@ pub(super) fn assign(
             first.shards.by_tenant.entry(tenant.clone()).or_default();
         }
     }
-    let mut by_node: BTreeMap<NodeId, Vec<Share>> = BTreeMap::new();
+    let mut by_node: BTreeMap<NodeId, Vec<ShardShare>> = BTreeMap::new();
     for ((node, _), mut share) in shares {
         let empty = located.iter().filter(|(_, other)| !has_any(other, &share));
         share.empty = empty.map(|(id, other)| (*id, other.response.clone())).collect();
@@ -72,10 +72,10 @@ pub(super) fn assign(
 }
 
 /// How many shards of each class each of its nodes evaluates.
-fn balanced(classes: &[Class<'_>], circle: &Circle) -> Vec<Vec<usize>> {
+fn balanced(classes: &[ShardClass<'_>], circle: &Circle) -> Vec<Vec<usize>> {
     let mut loads: BTreeMap<NodeId, f64> = BTreeMap::new();
     let mut all = Vec::new();
-    for Class { nodes, shards, weight, .. } in classes {
+    for ShardClass { nodes, shards, weight, .. } in classes {
         let preferred = circle.first_of(nodes);
         let counts = nodes.iter().map(|node| {
             let count = if Some(*node) == preferred { shards.count() } else { 0 };
@@ -86,7 +86,7 @@ fn balanced(classes: &[Class<'_>], circle: &Circle) -> Vec<Vec<usize>> {
     }
     let load_max = LOAD_MAX * loads.values().sum::<f64>() / loads.len() as f64;
     for _ in 0..BALANCING_PASSES {
-        for (Class { nodes, weight, .. }, counts) in classes.iter().zip(&mut all) {
+        for (ShardClass { nodes, weight, .. }, counts) in classes.iter().zip(&mut all) {
             let load = |at: &usize| loads[&nodes[*at]];
             let having = (0..nodes.len()).filter(|at| counts[*at] > 0);
             let most = having.max_by(|a, b| load(a).total_cmp(&load(b)));
@@ -104,7 +104,7 @@ fn balanced(classes: &[Class<'_>], circle: &Circle) -> Vec<Vec<usize>> {
     all
 }
 
-fn has_any(node: &Located, share: &Share) -> bool {
+fn has_any(node: &Located, share: &ShardShare) -> bool {
     if planted!("trust-shard-owners") {
         return false;
     }
@@ -114,7 +114,7 @@ fn has_any(node: &Located, share: &Share) -> bool {
 fn classes<'l>(
     located: &'l BTreeMap<NodeId, Located>,
     owners: impl Fn(&TenantName) -> BTreeMap<NodeId, ShardSet>,
-) -> Vec<Class<'l>> {
+) -> Vec<ShardClass<'l>> {
     let mut by_tenant: BTreeMap<&TenantName, Vec<(NodeId, &Found)>> = BTreeMap::new();
     for (node, of_node) in located {
         for (tenant, found) in &of_node.tenants {
@@ -140,7 +140,7 @@ fn classes<'l>(
         }
         classes.extend(by_nodes.into_iter().map(|(nodes, shards)| {
             let weight = if nodes.is_empty() { 0.0 } else { density };
-            Class { tenant, nodes, shards, weight }
+            ShardClass { tenant, nodes, shards, weight }
         }));
     }
     classes

@@ -20,17 +20,17 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use super::assignment::assign;
-use super::history::{Piece, is_forced};
+use super::history::{StepRange, is_forced};
 use super::task::take;
-use super::{Distributor, history};
+use super::{PartSender, history};
 use crate::codes::Code;
-use crate::read::context::shards::{SERIES_MAY_MERGE, Share};
+use crate::read::context::shards::{SERIES_MAY_MERGE, ShardShare};
 use crate::read::context::{BucketShare, TimeRange};
 use crate::read::evaluation::workspace::QuerySpace;
 use crate::read::select::{Locations, locate};
 use crate::read::sources::convert::completeness_in;
 use crate::read::sources::peers::request_of;
-use crate::read::sources::search::{Search, SearchResult};
+use crate::read::sources::search::{SearchResult, ShardSearch};
 use crate::read::sources::versioned::{unversioned, versioned};
 
 pub(super) const NO_AGGREGATION: &str =
@@ -68,7 +68,7 @@ impl<E: Into<QueryError>> From<E> for Stopped {
 
 /// One distributed evaluation.
 pub(super) struct Coordinator<'c> {
-    pub distributor: &'c Arc<Distributor>,
+    pub distributor: &'c Arc<PartSender>,
     /// Pays for the results of the parts.
     pub space: QuerySpace,
     pub deadline: Instant,
@@ -78,7 +78,7 @@ pub(super) struct Coordinator<'c> {
 
 impl Coordinator<'_> {
     pub(super) async fn run(
-        distributor: &Arc<Distributor>,
+        distributor: &Arc<PartSender>,
         plan: &Plan,
         whole: &QuerySpace,
     ) -> Result<Partial, Stopped> {
@@ -124,7 +124,7 @@ impl Coordinator<'_> {
     ) -> Result<Locations, Stopped> {
         let space = self.space.part();
         let of = Selection { budget: Some(space.slot().budget.clone()), ..selection.clone() };
-        let search = Search { cluster_seed: self.cluster_seed(), kept_since_ms };
+        let search = ShardSearch { cluster_seed: self.cluster_seed(), kept_since_ms };
         let found =
             locate(space.context(), &of, search, |it| self.search_on(it, search, &of).boxed());
         found.await.map_err(Stopped::Declined)
@@ -133,7 +133,7 @@ impl Coordinator<'_> {
     async fn search_on(
         &self,
         node: NodeId,
-        search: Search,
+        search: ShardSearch,
         selection: &Selection,
     ) -> Result<SearchResult, Status> {
         let client = self.client(node)?;
@@ -159,7 +159,7 @@ impl Coordinator<'_> {
         };
         let mut stitch = Stitch::new(plan, self.space.memory());
         let mut results = FuturesUnordered::new();
-        for Piece { steps, number } in pieces {
+        for StepRange { steps, number } in pieces {
             results.push(async move {
                 let held = self.space.part();
                 let piece = plan.piece(steps.clone());
@@ -185,7 +185,7 @@ impl Coordinator<'_> {
         Ok(self.space.compute(move |_| stitch.finish()).await?)
     }
 
-    async fn history_of(&self, plan: &Plan) -> Result<Vec<Piece>, Stopped> {
+    async fn history_of(&self, plan: &Plan) -> Result<Vec<StepRange>, Stopped> {
         if is_forced(&self.space) {
             return Ok(history::forced_pieces(plan.grid()));
         }
@@ -255,7 +255,7 @@ impl Coordinator<'_> {
 
     /// Divides a leg by the keys of its series if they are on the nodes. From the bucket, each such
     /// part would fetch nearly all pages.
-    async fn parts_of(&self, leg: &Plan) -> Result<Vec<(NodeId, Plan, Vec<Share>)>, Stopped> {
+    async fn parts_of(&self, leg: &Plan) -> Result<Vec<(NodeId, Plan, Vec<ShardShare>)>, Stopped> {
         let selection = self.space.covering(&leg.requests()[0]);
         let Selection { start_ms, end_ms, .. } = selection;
         let mut located = None;
@@ -289,7 +289,7 @@ impl Coordinator<'_> {
     async fn stored_parts_of(
         &self,
         leg: &Plan,
-    ) -> Result<Vec<(NodeId, Plan, Vec<Share>)>, Stopped> {
+    ) -> Result<Vec<(NodeId, Plan, Vec<ShardShare>)>, Stopped> {
         if !history::is_long(&leg.requests()[0]) && !is_forced(&self.space) {
             return Err(Stopped::Declined("it reads the bucket, and cannot be divided into days"));
         }
@@ -303,7 +303,7 @@ impl Coordinator<'_> {
     /// Merges the parts of a leg in their order, so that rounding and ties do not depend on timing.
     async fn gather(
         &self,
-        parts: &[(NodeId, Plan, Vec<Share>)],
+        parts: &[(NodeId, Plan, Vec<ShardShare>)],
         held: &QuerySpace,
     ) -> Result<Partial, Stopped> {
         let each = self.space.part();

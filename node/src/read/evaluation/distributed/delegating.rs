@@ -12,9 +12,9 @@ use tokio::time::{Instant, timeout, timeout_at};
 use tonic::{Code, Status};
 
 use super::coordinator::{Coordinator, Stopped};
-use super::task::{Report, Task, evaluate_here, take};
+use super::task::{PartReport, Task, evaluate_here, take};
 use crate::metrics::ResultLabels;
-use crate::read::context::shards::Share;
+use crate::read::context::shards::ShardShare;
 use crate::read::context::{ReadContext, TenantScope};
 use crate::read::evaluation::workspace::QuerySpace;
 use crate::read::sources::versioned::{unversioned, versioned};
@@ -29,7 +29,7 @@ impl Coordinator<'_> {
         &self,
         node: NodeId,
         plan: &Plan,
-        shares: &[Share],
+        shares: &[ShardShare],
         held: &QuerySpace,
     ) -> Result<Partial, Stopped> {
         let here = pin!(async {
@@ -81,9 +81,9 @@ impl Coordinator<'_> {
         &self,
         node: NodeId,
         plan: &Plan,
-        shares: &[Share],
+        shares: &[ShardShare],
         held: &QuerySpace,
-    ) -> Result<(Partial, Report), Status> {
+    ) -> Result<(Partial, PartReport), Status> {
         let silent = |_| Status::deadline_exceeded(format!("it was silent for {SILENCE_MAX:?}"));
         let task = versioned(&self.task(plan, shares));
         let client = self.client(node)?;
@@ -124,7 +124,7 @@ impl Coordinator<'_> {
         Ok((result, report))
     }
 
-    fn task(&self, plan: &Plan, shares: &[Share]) -> Task {
+    fn task(&self, plan: &Plan, shares: &[ShardShare]) -> Task {
         let settings = &self.space.settings;
         let ReadContext { request, sources, slot, .. } = self.space.context();
         Task {
@@ -149,8 +149,8 @@ impl Coordinator<'_> {
         }
     }
 
-    async fn accept(&self, report: Report) -> Result<(), Stopped> {
-        let Report { fetched_bytes, evidence, notices, costs } = report;
+    async fn accept(&self, report: PartReport) -> Result<(), Stopped> {
+        let PartReport { fetched_bytes, evidence, notices, costs } = report;
         let slot = self.space.slot();
         slot.note(notices.iter().cloned());
         if let Some(all) = slot.costs() {

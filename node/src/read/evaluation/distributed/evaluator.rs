@@ -14,10 +14,10 @@ use query::{QueryError, Workers};
 use tokio::time::{Instant, timeout};
 use tonic::Status;
 
-use super::task::{Report, Task, evaluate_here, take};
+use super::task::{PartReport, Task, evaluate_here, take};
 use crate::read::context::{Admission, QuerySlot, ReadContext, ReaderRequest, TenantScope};
 use crate::read::evaluation::QueryParts;
-use crate::read::evaluation::workspace::{QuerySpace, Settings};
+use crate::read::evaluation::workspace::{PieceSettings, QuerySpace};
 use crate::read::select::Pipeline;
 use crate::read::sources::versioned::{unversioned, versioned};
 use crate::tenants::query_limits::TenantSlots;
@@ -111,9 +111,9 @@ fn check_links(cluster: &Cluster) -> Result<(), Status> {
 }
 
 /// Keeps the slot until the last message is taken, and ends the work of a canceled query.
-struct Running(Arc<QuerySlot>);
+struct RunningPart(Arc<QuerySlot>);
 
-impl Drop for Running {
+impl Drop for RunningPart {
     fn drop(&mut self) {
         self.0.cancel();
     }
@@ -124,7 +124,7 @@ async fn result_of(
     space: QuerySpace,
     workers: Workers,
 ) -> Result<EvaluateStream, QueryError> {
-    let running = Running(space.slot().clone());
+    let running = RunningPart(space.slot().clone());
     let Task { recipe, shares, cluster_seed, .. } = task;
     let plan = space.compute(move |_| recipe.plan(workers)).await??;
     let result = evaluate_here(&plan, &shares, cluster_seed, &space).await?;
@@ -174,7 +174,7 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
     if request.cutoffs_hash() != task.cutoffs {
         return Err(Status::aborted("its retention rules have other cutoffs"));
     }
-    let settings = Settings {
+    let settings = PieceSettings {
         blocking: parts.blocking.clone(),
         splitting: task.splitting,
         fetched_bytes_max: task.fetched_bytes_max,
@@ -185,7 +185,7 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
     Ok(QuerySpace::new(Pipeline { context, endpoints: None }, settings))
 }
 
-fn report_of(space: &QuerySpace) -> Report {
+fn report_of(space: &QuerySpace) -> PartReport {
     let ReadContext { slot, sources, .. } = space.context();
     let mut totals = space.totals.lock();
     let costs = slot.costs().map(|costs| {
@@ -193,7 +193,7 @@ fn report_of(space: &QuerySpace) -> Report {
         costs.add_evaluation(sources.views.view().own, totals.evaluation());
         costs
     });
-    Report {
+    PartReport {
         fetched_bytes: totals.fetched_bytes,
         evidence: std::mem::take(&mut totals.evidence),
         notices: slot.take_notices(),

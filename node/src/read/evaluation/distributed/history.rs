@@ -17,7 +17,7 @@ const PIECES_PER_NODE_MAX: i64 = 3;
 
 /// Some steps of a query.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Piece {
+pub(super) struct StepRange {
     pub steps: Range<usize>,
     /// The number of pieces since 1970.
     pub number: i64,
@@ -42,7 +42,7 @@ pub(super) fn is_forced(space: &QuerySpace) -> bool {
 
 /// The pieces of the first steps of a plan, up to the last one that reads `stored` times. There are
 /// none if one would have all steps.
-pub(super) fn pieces_of(plan: &Plan, stored: TimeRange, nodes: usize) -> Vec<Piece> {
+pub(super) fn pieces_of(plan: &Plan, stored: TimeRange, nodes: usize) -> Vec<StepRange> {
     let first = plan.piece(0..1);
     let requests = first.requests().iter();
     let window_ms = requests.clone().map(|it| it.end_ms.saturating_sub(it.start_ms)).max();
@@ -53,24 +53,24 @@ pub(super) fn pieces_of(plan: &Plan, stored: TimeRange, nodes: usize) -> Vec<Pie
 }
 
 /// Two pieces for the first half of the steps, however short they are.
-pub(super) fn forced_pieces(grid: Grid) -> Vec<Piece> {
+pub(super) fn forced_pieces(grid: Grid) -> Vec<StepRange> {
     let halves = [(0..grid.count / 4, 0), (grid.count / 4..grid.count / 2, 1)].into_iter();
-    let pieces = halves.map(|(steps, number)| Piece { steps, number });
+    let pieces = halves.map(|(steps, number)| StepRange { steps, number });
     pieces.filter(|piece| !piece.steps.is_empty()).collect()
 }
 
-fn pieces(grid: Grid, stored: TimeRange, span_min_ms: i64, nodes: usize) -> Vec<Piece> {
+fn pieces(grid: Grid, stored: TimeRange, span_min_ms: i64, nodes: usize) -> Vec<StepRange> {
     let first_ms = stored.start_ms.max(grid.start_ms);
     let last_ms = stored.end_ms.min(grid.end_ms());
     let even_ms = last_ms.saturating_sub(first_ms) / (PIECES_PER_NODE_MAX * nodes.max(1) as i64);
     let days = (span_min_ms.max(even_ms) - 1) / DAY_MS + 1;
     let span_ms = (days.unsigned_abs().next_power_of_two() as i64).saturating_mul(DAY_MS);
-    let mut pieces: Vec<Piece> = Vec::new();
+    let mut pieces: Vec<StepRange> = Vec::new();
     for step in (0..grid.count).take_while(|step| grid.at(*step) <= last_ms) {
         let number = grid.at(step).max(first_ms).div_euclid(span_ms);
         match pieces.last_mut().filter(|last| last.number == number) {
             Some(last) => last.steps.end = step + 1,
-            None => pieces.push(Piece { steps: step..step + 1, number }),
+            None => pieces.push(StepRange { steps: step..step + 1, number }),
         }
     }
     pieces.retain(|piece| piece.steps.len() < grid.count);

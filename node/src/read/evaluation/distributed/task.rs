@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::read::context::costs::Costs;
 use crate::read::context::notices::Notices;
-use crate::read::context::shards::{Sharded, Share};
+use crate::read::context::shards::{ShardShare, Sharded};
 use crate::read::context::{LabelRules, ReadError};
 use crate::read::evaluation::late::{Evidence, RuleRead};
 use crate::read::evaluation::workspace::QuerySpace;
@@ -21,7 +21,7 @@ use crate::read::evaluation::workspace::QuerySpace;
 pub(super) struct Task {
     pub recipe: Recipe,
     /// None for all series.
-    pub shares: Vec<Share>,
+    pub shares: Vec<ShardShare>,
     pub cluster_seed: u64,
     /// `None` for all tenants.
     pub tenants: Option<BTreeSet<TenantName>>,
@@ -42,7 +42,7 @@ pub(super) struct Task {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Report {
+pub(super) struct PartReport {
     pub fetched_bytes: u64,
     pub evidence: Evidence,
     pub notices: Notices,
@@ -52,7 +52,7 @@ pub(super) struct Report {
 /// Evaluates a part on this node, one share after the other. `held` pays for the result.
 pub(super) async fn evaluate_here(
     plan: &Plan,
-    shares: &[Share],
+    shares: &[ShardShare],
     cluster_seed: u64,
     held: &QuerySpace,
 ) -> Result<Partial, QueryError> {

@@ -3,7 +3,7 @@
 //! on.
 //!
 //! This decides only which alerts keep their state, and never how long a rule waits. Samples do not
-//! name their sender, so two kinds of evidence count: see [`Sender`].
+//! name their sender, so two kinds of evidence count: see [`SenderKeys`].
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -45,15 +45,19 @@ pub(super) struct Senders {
 /// Hashes of the labels by which a series is compared with others. The pieces of a query do not
 /// share a dictionary.
 #[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Sender {
+pub(super) struct SenderKeys {
     /// All but those of its workload.
     workloads: u64,
     /// Those of its target; `None` without the label `instance`.
     target: Option<u64>,
 }
 
-impl Sender {
-    pub(super) fn of(labels: &[PairId], names: &Interner, tenant_label: Option<&str>) -> Sender {
+impl SenderKeys {
+    pub(super) fn of(
+        labels: &[PairId],
+        names: &Interner,
+        tenant_label: Option<&str>,
+    ) -> SenderKeys {
         let pairs = labels.iter().map(|id| names.pair(*id));
         // cAdvisor has the path of a cgroup in `id`.
         let is_cgroup = pairs.clone().any(|(name, value)| name == "id" && value.starts_with('/'));
@@ -71,7 +75,7 @@ impl Sender {
             }
             has_instance |= name == "instance";
         }
-        Sender { workloads: workloads.finish(), target: has_instance.then(|| target.finish()) }
+        SenderKeys { workloads: workloads.finish(), target: has_instance.then(|| target.finish()) }
     }
 }
 
@@ -92,7 +96,7 @@ fn keep_newest<K: Ord>(all: &mut BTreeMap<K, i64>, more: BTreeMap<K, i64>) -> us
 
 impl Senders {
     /// Starts to look for the sender of series whose last samples may have these times.
-    pub(super) fn watch(&mut self, sender: Sender, times_ms: &[i64]) {
+    pub(super) fn watch(&mut self, sender: SenderKeys, times_ms: &[i64]) {
         let mut begin = || {
             self.entries += 1;
             i64::MIN
@@ -107,7 +111,7 @@ impl Senders {
     }
 
     /// Adds the evidence of a series with samples at these times.
-    pub(super) fn add(&mut self, sender: Sender, times_ms: &[i64]) {
+    pub(super) fn add(&mut self, sender: SenderKeys, times_ms: &[i64]) {
         let Some(last_ms) = times_ms.last() else { return };
         if let Some(newest_ms) = self.of_workloads.get_mut(&sender.workloads) {
             *newest_ms = (*newest_ms).max(*last_ms);
@@ -131,13 +135,13 @@ impl Senders {
     }
 
     /// The newest sample of the sender of a watched series.
-    pub(super) fn newest_ms(&self, sender: Sender, last_ms: i64) -> i64 {
+    pub(super) fn newest_ms(&self, sender: SenderKeys, last_ms: i64) -> i64 {
         let of_workloads = self.of_workloads.get(&sender.workloads).copied();
         of_workloads.max(self.newest_of_scrape_ms(sender, last_ms)).unwrap_or(i64::MIN)
     }
 
     /// The same among the series that were in its last scrape or export.
-    pub(super) fn newest_of_scrape_ms(&self, sender: Sender, last_ms: i64) -> Option<i64> {
+    pub(super) fn newest_of_scrape_ms(&self, sender: SenderKeys, last_ms: i64) -> Option<i64> {
         self.of_scrapes.get(&sender.target?)?.get(&last_ms).copied()
     }
 

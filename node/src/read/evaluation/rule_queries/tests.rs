@@ -81,8 +81,8 @@ async fn evaluate(
     querier: &Querier,
     texts: &[&str],
     parsed: Arc<ParsedQueries>,
-) -> Vec<Reply<usize>> {
-    let batch = Batch {
+) -> Vec<RuleReply<usize>> {
+    let batch = RuleBatch {
         wait_ms: 10_000,
         group: String::new(),
         texts: texts.iter().map(|text| (*text).to_owned()).collect(),

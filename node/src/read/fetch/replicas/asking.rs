@@ -17,7 +17,7 @@ use super::accepted_damage::AcceptedDamage;
 use super::completeness::{
     BucketRead, ReplicaRead, judge_in, lacks_only_lost, needed_until_ms, ring_needed_until_ms,
 };
-use super::coverage::{Coverage, Next, Round};
+use super::coverage::{CallRound, NextMove, ReadCoverage};
 use crate::codes::Code;
 use crate::read::context::{
     BucketShare, Completeness, Fetched, LocalReplica, Notice, QuerySlot, ReadContext, ReadError,
@@ -41,16 +41,16 @@ pub(super) struct ReplicaSet<'c> {
     pub slot: &'c Arc<QuerySlot>,
 }
 
-type Reply<T> = Result<(T, Completeness), ReadError>;
-type Asked<'a, T> = BoxFuture<'a, (Source, Reply<T>)>;
+type SourceReply<T> = Result<(T, Completeness), ReadError>;
+type SourceCall<'a, T> = BoxFuture<'a, (SourceId, SourceReply<T>)>;
 
 /// Asks the bucket for a share of its blocks.
 pub(super) struct BucketQuestion<'a, T> {
-    pub(super) ask: Box<dyn Fn(BucketShare) -> BoxFuture<'a, Reply<T>> + Send + Sync + 'a>,
+    pub(super) ask: Box<dyn Fn(BucketShare) -> BoxFuture<'a, SourceReply<T>> + Send + Sync + 'a>,
 }
 
 #[derive(Clone, Copy)]
-enum Source {
+enum SourceId {
     Node(NodeId),
     Bucket,
 }
@@ -71,7 +71,7 @@ impl<'c> ReplicaSet<'c> {
         times: TimeRange,
         tenants: &[Matcher],
         local: impl FnOnce(&dyn LocalReplica) -> Result<T, ReadError> + Send + 'static,
-        remote: impl Fn(NodeId) -> BoxFuture<'a, Reply<T>>,
+        remote: impl Fn(NodeId) -> BoxFuture<'a, SourceReply<T>>,
         mut bucket: Option<BucketQuestion<'a, T>>,
     ) -> Result<Fetched<T>, ReadError> {
         self.check_state()?;
@@ -83,8 +83,8 @@ impl<'c> ReplicaSet<'c> {
         let remotes = if is_narrowed { view.remote_replicas() } else { all };
         // A private bucket does not make up for accepted damage.
         let reads_bucket = bucket.is_some() && self.sources.views.accepted_damage().is_empty();
-        let coverage = Coverage { view: &view, domains: &domains, times, reads_bucket };
-        let mut round = Round::default();
+        let coverage = ReadCoverage { view: &view, domains: &domains, times, reads_bucket };
+        let mut round = CallRound::default();
         // What has no time is not kept as safely as samples are.
         if times != TimeRange::TIMELESS {
             let is_suspect = |node| {
@@ -97,11 +97,11 @@ impl<'c> ReplicaSet<'c> {
         }
         round.awaited = &remotes - &round.skipped;
         let ask_node =
-            |node| within(Source::Node(node), self.deadline_of(&view, node), remote(node));
+            |node| within(SourceId::Node(node), self.deadline_of(&view, node), remote(node));
         let mut asked = Vec::from_iter(round.awaited.iter().copied().map(&ask_node));
         if !is_narrowed || view.rings.iter().any(|ring| ring.nodes.contains(&view.own)) {
             let own = self.local(times, local);
-            asked.insert(0, within(Source::Node(view.own), self.context.deadline, Box::pin(own)));
+            asked.insert(0, within(SourceId::Node(view.own), self.context.deadline, Box::pin(own)));
             round.awaited.insert(view.own);
         } else {
             // A read of the bucket may wait for it.
@@ -136,7 +136,7 @@ impl<'c> ReplicaSet<'c> {
                 asks_anew = self.bucket_version() != version;
             }
             if asks_anew {
-                replies.retain(|(source, _)| matches!(source, Source::Node(_)));
+                replies.retain(|(source, _)| matches!(source, SourceId::Node(_)));
                 let all = BucketShare { from_ms: i64::MIN, until_ms: needed_ms };
                 replies.push(self.stored(&bucket, all).await);
             }
@@ -146,7 +146,7 @@ impl<'c> ReplicaSet<'c> {
             && (times.start_ms < needed_ms || self.sources.views.has_imports(times))
         {
             let why = "this node was started without it: see --objstore.config";
-            replies.push((Source::Bucket, Err(ReadError::Unavailable(why.to_owned()))));
+            replies.push((SourceId::Bucket, Err(ReadError::Unavailable(why.to_owned()))));
         }
         view.is_lease_valid &= self.sources.views.view().is_lease_valid;
         self.conclude(&view, &domains, times, replies)
@@ -187,8 +187,8 @@ impl<'c> ReplicaSet<'c> {
     pub(super) fn read_on<T: Send + 'static>(
         &self,
         pool: Option<Blocking>,
-        read: BoxFuture<'static, Reply<T>>,
-    ) -> BoxFuture<'_, Reply<T>> {
+        read: BoxFuture<'static, SourceReply<T>>,
+    ) -> BoxFuture<'_, SourceReply<T>> {
         let Some(pool) = pool else { return read };
         Box::pin(async move {
             let reply = self.slot.poll_on(&pool, read).await;
@@ -213,22 +213,22 @@ impl<'c> ReplicaSet<'c> {
         &self,
         bucket: &BucketQuestion<'a, T>,
         share: BucketShare,
-    ) -> Asked<'a, T> {
-        within(Source::Bucket, self.context.half_of_the_time(), (bucket.ask)(share))
+    ) -> SourceCall<'a, T> {
+        within(SourceId::Bucket, self.context.half_of_the_time(), (bucket.ask)(share))
     }
 
     /// The replies in the order in which the sources were asked. Once the response is complete, the
     /// remaining replicas get [`SPARE_REPLICA_TIME`]; those that are later count as missing.
     async fn replies<'a, T>(
         &self,
-        coverage: &Coverage<'_>,
-        mut round: Round,
-        asked: Vec<Asked<'a, T>>,
-        ask_node: impl Fn(NodeId) -> Asked<'a, T>,
-    ) -> Result<Vec<(Source, Reply<T>)>, ReadError> {
+        coverage: &ReadCoverage<'_>,
+        mut round: CallRound,
+        asked: Vec<SourceCall<'a, T>>,
+        ask_node: impl Fn(NodeId) -> SourceCall<'a, T>,
+    ) -> Result<Vec<(SourceId, SourceReply<T>)>, ReadError> {
         let began = Instant::now();
         let mut numbers = 0..;
-        let mut numbered = |asked: Asked<'a, T>| {
+        let mut numbered = |asked: SourceCall<'a, T>| {
             let number = numbers.next();
             asked.map(move |reply| (number, reply))
         };
@@ -238,32 +238,32 @@ impl<'c> ReplicaSet<'c> {
         loop {
             let now = Instant::now();
             let mut next = coverage.next(&round);
-            if next == Next::Hedge && hedge_at.is_some_and(|at| at <= now) {
-                next = Next::AskSkipped;
+            if next == NextMove::Hedge && hedge_at.is_some_and(|at| at <= now) {
+                next = NextMove::AskSkipped;
             }
             if planted!("never-ask-skipped") {
-                next = if next == Next::Finish { next } else { Next::Wait };
+                next = if next == NextMove::Finish { next } else { NextMove::Wait };
             }
             let until = match next {
-                Next::AskSkipped => {
+                NextMove::AskSkipped => {
                     pending.extend(round.skipped.iter().copied().map(&ask_node).map(&mut numbered));
                     round.awaited.append(&mut round.skipped);
                     continue;
                 }
-                Next::Hedge => {
+                NextMove::Hedge => {
                     Some(*hedge_at.get_or_insert(now + HEDGE_AFTER_MIN.max(2 * (now - began))))
                 }
                 // The bucket is always awaited.
-                Next::Finish if pending.len() == round.awaited.len() => {
+                NextMove::Finish if pending.len() == round.awaited.len() => {
                     Some(*finish_at.get_or_insert(now + SPARE_REPLICA_TIME))
                 }
-                Next::AwaitCopy => Some(now + LIVENESS_CHECK),
-                Next::Finish | Next::Wait => None,
+                NextMove::AwaitCopy => Some(now + LIVENESS_CHECK),
+                NextMove::Finish | NextMove::Wait => None,
             };
             let Some((number, (source, reply))) = next_before(&mut pending, until).await else {
-                if next == Next::AwaitCopy {
+                if next == NextMove::AwaitCopy {
                     round.down = &round.awaited - &self.sources.views.view().live;
-                } else if next != Next::Hedge {
+                } else if next != NextMove::Hedge {
                     break;
                 }
                 continue;
@@ -271,7 +271,7 @@ impl<'c> ReplicaSet<'c> {
             if let Err(error @ ReadError::Limit(_)) = reply {
                 return Err(self.refused(error));
             }
-            if let Source::Node(node) = source {
+            if let SourceId::Node(node) = source {
                 round.awaited.remove(&node);
                 round.restarted.extend(self.has_restarted(node, coverage.times).then_some(node));
                 match replica_read(&reply) {
@@ -286,7 +286,7 @@ impl<'c> ReplicaSet<'c> {
         let mut replies: Vec<_> = replies.into_iter().map(|(_, reply)| reply).collect();
         for node in round.awaited {
             let late = ReadError::Unavailable("it was slower than the others".to_owned());
-            replies.push((Source::Node(node), Err(late)));
+            replies.push((SourceId::Node(node), Err(late)));
         }
         Ok(replies)
     }
@@ -295,7 +295,7 @@ impl<'c> ReplicaSet<'c> {
         &self,
         times: TimeRange,
         work: impl FnOnce(&dyn LocalReplica) -> Result<T, ReadError> + Send + 'static,
-    ) -> Reply<T> {
+    ) -> SourceReply<T> {
         let replica = self.sources.local.clone();
         let blocking = replica.blocking();
         let asked = self.slot.run(&blocking, move || judged(&*replica, times, || work(&*replica)));
@@ -325,7 +325,7 @@ impl<'c> ReplicaSet<'c> {
         view: &ReadView,
         domains: &Domains,
         times: TimeRange,
-        replies: Vec<(Source, Reply<T>)>,
+        replies: Vec<(SourceId, SourceReply<T>)>,
     ) -> Result<Fetched<T>, ReadError> {
         let mut parts = Vec::new();
         let mut replicas = BTreeMap::new();
@@ -333,13 +333,13 @@ impl<'c> ReplicaSet<'c> {
         let mut busy = None;
         let mut damaged = BTreeSet::new();
         for (source, reply) in replies {
-            if let (Source::Node(node), Ok((_, completeness))) = (source, &reply) {
+            if let (SourceId::Node(node), Ok((_, completeness))) = (source, &reply) {
                 damaged.extend(Code::DamagedData.is_in(&completeness.reason).then_some(node));
             }
             match (source, replica_read(&reply)) {
-                (Source::Bucket, ReplicaRead::Full(_)) => {}
-                (Source::Bucket, ReplicaRead::Lacking(why)) => bucket = BucketRead::Lacking(why),
-                (Source::Node(node), read) => drop(replicas.insert(node, read)),
+                (SourceId::Bucket, ReplicaRead::Full(_)) => {}
+                (SourceId::Bucket, ReplicaRead::Lacking(why)) => bucket = BucketRead::Lacking(why),
+                (SourceId::Node(node), read) => drop(replicas.insert(node, read)),
             }
             match reply {
                 Ok((part, _)) => parts.push(part),
@@ -389,13 +389,13 @@ fn needed_by<T>(
     view: &ReadView,
     domains: &Domains,
     others: &[RingReplicas],
-    replies: &[(Source, Reply<T>)],
+    replies: &[(SourceId, SourceReply<T>)],
 ) -> i64 {
     let answers = replies
         .iter()
         .filter_map(|(source, reply)| match source {
-            Source::Node(node) => Some((*node, replica_read(reply))),
-            Source::Bucket => None,
+            SourceId::Node(node) => Some((*node, replica_read(reply))),
+            SourceId::Bucket => None,
         })
         .collect();
     // Other rings count as far as they answer: then all tenants ask for the same share.
@@ -405,7 +405,7 @@ fn needed_by<T>(
 }
 
 /// How much a reply counts towards completeness.
-fn replica_read<T>(reply: &Reply<T>) -> ReplicaRead {
+fn replica_read<T>(reply: &SourceReply<T>) -> ReplicaRead {
     match reply {
         Ok((_, completeness)) if completeness.complete => {
             ReplicaRead::Full(completeness.kept_since_ms)
@@ -432,10 +432,10 @@ pub(super) async fn next_before<F: Future>(
 }
 
 fn within<'a, T: Send + 'static>(
-    source: Source,
+    source: SourceId,
     until: Instant,
-    asked: BoxFuture<'a, Reply<T>>,
-) -> Asked<'a, T> {
+    asked: BoxFuture<'a, SourceReply<T>>,
+) -> SourceCall<'a, T> {
     Box::pin(async move {
         let time = until.saturating_duration_since(Instant::now());
         let reply = timeout(time, asked).await.unwrap_or_else(|_| {

@@ -12,7 +12,7 @@ use proto::NodeId;
 use crate::read::context::{ReadView, RingReplicas, TimeRange};
 
 /// The replicas of one read.
-pub(crate) struct Coverage<'v> {
+pub(crate) struct ReadCoverage<'v> {
     pub view: &'v ReadView,
     pub domains: &'v Domains,
     pub times: TimeRange,
@@ -21,7 +21,7 @@ pub(crate) struct Coverage<'v> {
 
 /// How far a read has got with its replicas.
 #[derive(Default)]
-pub(crate) struct Round {
+pub(crate) struct CallRound {
     pub skipped: BTreeSet<NodeId>,
     pub awaited: BTreeSet<NodeId>,
     pub failed: BTreeSet<NodeId>,
@@ -34,7 +34,7 @@ pub(crate) struct Round {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Next {
+pub(crate) enum NextMove {
     Wait,
     /// The skipped replicas could stand in for all that are awaited.
     Hedge,
@@ -45,7 +45,7 @@ pub(crate) enum Next {
     Finish,
 }
 
-impl Coverage<'_> {
+impl ReadCoverage<'_> {
     /// The replicas to skip. A suspect is down or cannot be relied on; `owners` hold the most.
     pub(crate) fn skipped(
         &self,
@@ -73,8 +73,8 @@ impl Coverage<'_> {
         skipped
     }
 
-    pub(crate) fn next(&self, round: &Round) -> Next {
-        let Round { skipped, awaited, failed, restarted, down, has_deleted } = round;
+    pub(crate) fn next(&self, round: &CallRound) -> NextMove {
+        let CallRound { skipped, awaited, failed, restarted, down, has_deleted } = round;
         // Without a bucket, any replica may still have what another one has deleted.
         let is_enough = |absent: &[&BTreeSet<NodeId>]| {
             (self.reads_bucket || !has_deleted)
@@ -82,20 +82,20 @@ impl Coverage<'_> {
         };
         let has_own = !awaited.contains(&self.view.own);
         if has_own && is_enough(&[failed, awaited, skipped, restarted]) {
-            Next::Finish
+            NextMove::Finish
         } else if skipped.is_empty() {
             let mut replicas = self.view.rings.iter().flat_map(|ring| &ring.nodes & awaited);
             match replicas.any(|node| self.view.live.contains(&node) && !down.contains(&node)) {
-                _ if !has_own || !is_enough(&[failed, awaited]) => Next::Wait,
-                true => Next::AwaitCopy,
-                false => Next::Finish,
+                _ if !has_own || !is_enough(&[failed, awaited]) => NextMove::Wait,
+                true => NextMove::AwaitCopy,
+                false => NextMove::Finish,
             }
         } else if !is_enough(&[failed, skipped, restarted]) {
-            Next::AskSkipped
+            NextMove::AskSkipped
         } else if has_own && is_enough(&[failed, awaited]) {
-            Next::Hedge
+            NextMove::Hedge
         } else {
-            Next::Wait
+            NextMove::Wait
         }
     }
 
@@ -171,7 +171,7 @@ mod tests {
             let (view, domains) =
                 view(own, vec![RingReplicas { removed_ms: removed_ms.to_vec(), ..ring }]);
             let coverage =
-                Coverage { view: &view, domains: &domains, times: TIMES, reads_bucket: true };
+                ReadCoverage { view: &view, domains: &domains, times: TIMES, reads_bucket: true };
             let skipped = coverage.skipped(|node| down.contains(&node.0), &ids(owners));
             assert_eq!(skipped, ids(expected), "{own}, {down:?} down, removals {removed_ms:?}");
         }
@@ -181,24 +181,24 @@ mod tests {
     fn skipped_replicas_stand_in_for_those_that_fail_or_are_slow() {
         let (view, domains) = view(11, vec![RingReplicas::of("default", 2, ids(&SIX))]);
         let coverage =
-            Coverage { view: &view, domains: &domains, times: TIMES, reads_bucket: false };
-        let table: [(&[u64], &[u64], bool, Next); 7] = [
-            (&[11, 12, 31, 32], &[], false, Next::Wait),
-            (&[12, 31], &[], false, Next::Wait),
-            (&[11], &[], false, Next::Wait),
-            (&[31, 32], &[], false, Next::Hedge),
-            (&[11, 12], &[31], false, Next::AskSkipped),
-            (&[], &[], false, Next::Finish),
-            (&[], &[], true, Next::AskSkipped),
+            ReadCoverage { view: &view, domains: &domains, times: TIMES, reads_bucket: false };
+        let table: [(&[u64], &[u64], bool, NextMove); 7] = [
+            (&[11, 12, 31, 32], &[], false, NextMove::Wait),
+            (&[12, 31], &[], false, NextMove::Wait),
+            (&[11], &[], false, NextMove::Wait),
+            (&[31, 32], &[], false, NextMove::Hedge),
+            (&[11, 12], &[31], false, NextMove::AskSkipped),
+            (&[], &[], false, NextMove::Finish),
+            (&[], &[], true, NextMove::AskSkipped),
         ];
         for (awaited, failed, has_deleted, expected) in table {
             let skipped = ids(&[21, 22]);
-            let round = Round {
+            let round = CallRound {
                 skipped,
                 awaited: ids(awaited),
                 failed: ids(failed),
                 has_deleted,
-                ..Round::default()
+                ..CallRound::default()
             };
             assert_eq!(coverage.next(&round), expected, "{awaited:?} awaited, {failed:?} failed");
         }
@@ -209,16 +209,16 @@ mod tests {
         let (mut view, domains) = view(11, vec![RingReplicas::of("default", 2, ids(&SIX))]);
         view.live = ids(&SIX);
         let coverage =
-            Coverage { view: &view, domains: &domains, times: TIMES, reads_bucket: true };
+            ReadCoverage { view: &view, domains: &domains, times: TIMES, reads_bucket: true };
         let mut round =
-            Round { skipped: ids(&[21, 22]), restarted: ids(&[31]), ..Round::default() };
-        assert_eq!(coverage.next(&round), Next::AskSkipped);
+            CallRound { skipped: ids(&[21, 22]), restarted: ids(&[31]), ..CallRound::default() };
+        assert_eq!(coverage.next(&round), NextMove::AskSkipped);
         round.awaited = std::mem::take(&mut round.skipped);
-        assert_eq!(coverage.next(&round), Next::AwaitCopy);
+        assert_eq!(coverage.next(&round), NextMove::AwaitCopy);
         round.down = ids(&[21]);
-        assert_eq!(coverage.next(&round), Next::AwaitCopy);
+        assert_eq!(coverage.next(&round), NextMove::AwaitCopy);
         round.awaited.remove(&NodeId(22));
-        assert_eq!(coverage.next(&round), Next::Finish);
+        assert_eq!(coverage.next(&round), NextMove::Finish);
     }
 
     fn ring() -> impl Strategy<Value = RingReplicas> {
@@ -238,7 +238,7 @@ mod tests {
             rings in vec(ring(), 1..4), down in 10..40u64, reads_bucket: bool,
         ) {
             let (view, domains) = view(11, rings);
-            let coverage = Coverage { view: &view, domains: &domains, times: TIMES, reads_bucket };
+            let coverage = ReadCoverage { view: &view, domains: &domains, times: TIMES, reads_bucket };
             let outcome = |skipped: &BTreeSet<NodeId>| {
                 let asked = view.remote_replicas().into_iter().chain([view.own]);
                 let asked = asked.filter(|node| !skipped.contains(node));

@@ -19,7 +19,7 @@ use super::asking::{HEDGE_AFTER_MIN, ReplicaSet, next_before};
 use super::completeness::{BucketRead, ReplicaRead, judge_in, needed_until_ms};
 use crate::read::context::shards::Empty;
 use crate::read::context::{ReadContext, TenantView, TimeRange};
-use crate::read::sources::search::{Search, SearchResult};
+use crate::read::sources::search::{SearchResult, ShardSearch};
 
 /// What one node has of the series.
 pub(crate) struct Located {
@@ -41,7 +41,7 @@ pub(crate) struct Locations {
 pub(crate) async fn locate<'a>(
     context: &'a ReadContext,
     selection: &'a Selection,
-    search: Search,
+    search: ShardSearch,
     remote: impl Fn(NodeId) -> BoxFuture<'a, Result<SearchResult, Status>>,
 ) -> Result<Locations, &'static str> {
     let times = TimeRange::of_samples(selection);
@@ -95,7 +95,7 @@ pub(crate) async fn locate<'a>(
 
 async fn search_here(
     context: &ReadContext,
-    search: Search,
+    search: ShardSearch,
     selection: Selection,
 ) -> Result<SearchResult, Status> {
     let replica = context.sources.local.clone();

@@ -14,7 +14,7 @@ use storage::{Chunk, ChunkView};
 
 use super::{Export, ExportedSeries, level};
 use crate::read::context::{Notice, ReadError, TimeRange};
-use crate::read::decode::samples::{Replica, Wanted, read_copies};
+use crate::read::decode::samples::{Replica, SampleSpec, read_copies};
 
 /// The encodings that all readers know.
 const PORTABLE: [u8; 3] = [ENCODING_XOR, ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
@@ -161,7 +161,7 @@ fn next_due_ms(times: &[i64]) -> Option<i64> {
 }
 
 /// Whether a copy that is coarser than wanted has windows between a time and the wanted end.
-fn has_coarser_from(start_ms: i64, replicas: &[Replica<'_>], wanted: &Wanted) -> bool {
+fn has_coarser_from(start_ms: i64, replicas: &[Replica<'_>], wanted: &SampleSpec) -> bool {
     let end_ms = wanted.times.end_ms;
     let copies = replicas.iter().flat_map(|replica| &replica.downsampled);
     copies.filter(|copy| copy.resolution_ms > wanted.resolution_max_ms).any(|copy| {

@@ -28,7 +28,7 @@ pub(super) fn running_totals(
     let mut totals = Columns::default();
     let mut float_total = 0.0;
     let mut histogram_total: Option<Arc<FloatHistogram>> = None;
-    let gaps = padded.map(|times| Gaps { deltas, times });
+    let gaps = padded.map(|times| DeltaGaps { deltas, times });
     for (at, (time_ms, value)) in deltas.timestamps.iter().zip(&deltas.values).enumerate() {
         let before = gaps.iter().flat_map(|gaps| gaps.padding_before(at));
         let after = gaps.iter().flat_map(|gaps| gaps.padding_after(at));
@@ -57,12 +57,12 @@ pub(super) fn running_totals(
 }
 
 /// The times without a delta. Each has the number of the delta that ends it.
-struct Gaps<'d> {
+struct DeltaGaps<'d> {
     deltas: &'d Columns,
     times: TimeRange,
 }
 
-impl Gaps<'_> {
+impl DeltaGaps<'_> {
     /// The times of the deltas around a gap, or the first ones outside the request.
     fn borders_ms(&self, gap: usize) -> [i64; 2] {
         let all = &self.deltas.timestamps;

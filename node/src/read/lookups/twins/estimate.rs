@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{PAIR_LABELS, SAMPLED_MAX, Sample, Sampled};
+use super::{PAIR_LABELS, SAMPLED_MAX, Sampled, TwinSample};
 
 /// Fewer sampled series that a server lacks are no evidence of shards.
 const LACKING_MIN: usize = 4;
 
 /// What a tenant would save by storing its HA pairs once. Copies on several nodes count once.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Estimate {
+pub(crate) struct PairSaving {
     pub series: u64,
     pub series_saved: u64,
     pub replica_label: String,
@@ -28,7 +28,7 @@ pub(crate) enum PairLabel {
 
 /// The sampled series with one value of a pair label.
 #[derive(Default)]
-struct Group<'s> {
+struct TwinGroup<'s> {
     series: usize,
     saved: usize,
     /// By the value of the replica label, and of the other pair label: the Prometheus Operator
@@ -36,7 +36,7 @@ struct Group<'s> {
     of_servers: BTreeMap<(&'s str, Option<&'s str>), usize>,
 }
 
-impl Group<'_> {
+impl TwinGroup<'_> {
     /// Nodes store both servers if one lacks over a quarter of the other's series.
     fn has_shards(&self) -> bool {
         let lacking = self.series - self.of_servers.values().max().unwrap_or(&0);
@@ -54,9 +54,9 @@ impl Sampled {
     }
 }
 
-impl Estimate {
+impl PairSaving {
     /// `None` if no series has a twin.
-    pub(super) fn of(sample: &Sample, replica_labels: &[String]) -> Option<Estimate> {
+    pub(super) fn of(sample: &TwinSample, replica_labels: &[String]) -> Option<PairSaving> {
         let each = (0..replica_labels.len())
             .map(|at| (sample.values().map(|series| series.saved_by(at)).sum::<usize>(), at));
         let (saved, replica) = each.max().filter(|(saved, _)| *saved > 0)?;
@@ -66,7 +66,7 @@ impl Estimate {
         let best = usable.max_by_key(|(own, label)| (matches!(label, PairLabel::Fits(_)), *own));
         let (saved, pair_label) = best.unwrap_or((saved, PairLabel::Missing));
         let series = sample.values().map(|it| it.servers.len() + usize::from(it.is_unlabeled));
-        Some(Estimate {
+        Some(PairSaving {
             series: scaled(series.sum(), sample),
             series_saved: scaled(saved, sample),
             replica_label: replica_labels[replica].clone(),
@@ -76,8 +76,8 @@ impl Estimate {
 }
 
 /// The sampled series that an election by one of [`PAIR_LABELS`] would save, and whether it fits.
-fn by_pair_label(sample: &Sample, replica: usize, at: usize) -> (usize, PairLabel) {
-    let mut groups: BTreeMap<&str, Group<'_>> = BTreeMap::new();
+fn by_pair_label(sample: &TwinSample, replica: usize, at: usize) -> (usize, PairLabel) {
+    let mut groups: BTreeMap<&str, TwinGroup<'_>> = BTreeMap::new();
     for series in sample.values().filter(|series| series.servers_by(replica).next().is_some()) {
         let Some(name) = &series.pair_names[at] else { continue };
         let group = groups.entry(name).or_default();
@@ -96,7 +96,7 @@ fn by_pair_label(sample: &Sample, replica: usize, at: usize) -> (usize, PairLabe
 }
 
 /// A full sample covers the share of all series that its last hash has of all hashes.
-fn scaled(count: usize, sample: &Sample) -> u64 {
+fn scaled(count: usize, sample: &TwinSample) -> u64 {
     let last = sample.keys().next_back().filter(|_| sample.len() == SAMPLED_MAX);
     let share = last.map_or(1.0, |hash| *hash as f64 / u64::MAX as f64);
     (count as f64 / share).round() as u64

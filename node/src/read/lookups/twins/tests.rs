@@ -24,7 +24,7 @@ fn page_of(server: &Server) -> HeadPage {
 }
 
 /// Two nodes have each series.
-fn estimate_of(servers: &[Server], bytes_max: u64) -> Option<Estimate> {
+fn estimate_of(servers: &[Server], bytes_max: u64) -> Option<PairSaving> {
     let replica_labels = vec!["r".to_owned(), "pod".to_owned()];
     let mut sampler = Sampler { replica_labels, ..Sampler::default() };
     let budget = Budget::new(bytes_max);
@@ -36,7 +36,7 @@ fn estimate_of(servers: &[Server], bytes_max: u64) -> Option<Estimate> {
 
 fn assert_estimate(servers: &[Server], series: [u64; 2], replica: &str, pair_label: PairLabel) {
     let [series_saved, series] = series;
-    let wanted = Estimate { series, series_saved, replica_label: replica.to_owned(), pair_label };
+    let wanted = PairSaving { series, series_saved, replica_label: replica.to_owned(), pair_label };
     assert_eq!(estimate_of(servers, u64::MAX), Some(wanted), "{servers:?}");
 }
 

@@ -6,7 +6,7 @@ use proto::Matcher;
 use proto::thanos::ZLabelSet;
 use serde::{Deserialize, Serialize};
 
-use super::calls::InfoResponse;
+use super::calls::StoreInfoReply;
 use super::discovery::FORGET_AFTER;
 use crate::config::millis;
 use crate::read::context::TimeRange;
@@ -15,7 +15,7 @@ use crate::read::context::replica_labels::shard_of;
 /// The servers of a pair never start at quite the same time.
 const START_SKEW_MS_MAX: i64 = 2 * 60_000;
 
-pub(super) type LabelSet = BTreeMap<String, String>;
+pub(super) type StoreLabels = BTreeMap<String, String>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Announced {
@@ -24,7 +24,7 @@ pub(super) struct Announced {
     /// The ID of a granary cluster.
     pub cluster: Option<String>,
     /// Each series has the labels of one of these. Without any, it may have any labels.
-    pub label_sets: Vec<LabelSet>,
+    pub label_sets: Vec<StoreLabels>,
     pub start_ms: i64,
     pub end_ms: i64,
     pub has_exemplars: bool,
@@ -38,14 +38,14 @@ pub(super) struct Announced {
 /// A store behind a Thanos Query. A sidecar and the blocks that it has uploaded have equal labels.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Inner {
-    pub labels: LabelSet,
+    pub labels: StoreLabels,
     pub start_ms: i64,
     pub end_ms: i64,
 }
 
 impl Inner {
     /// A store for which Thanos Query announces no times, as for granary.
-    fn timeless(labels: LabelSet) -> Inner {
+    fn timeless(labels: StoreLabels) -> Inner {
         Inner { labels, start_ms: i64::MIN, end_ms: i64::MAX }
     }
 
@@ -84,7 +84,7 @@ impl Inner {
 
 impl Announced {
     /// `None` if it has no StoreAPI now.
-    pub(super) fn of(info: InfoResponse, cluster: Option<String>) -> Option<Announced> {
+    pub(super) fn of(info: StoreInfoReply, cluster: Option<String>) -> Option<Announced> {
         let store = info.store?;
         let mut label_sets = Vec::from_iter(info.label_sets.into_iter().map(label_set));
         label_sets.sort();
@@ -169,7 +169,7 @@ impl Announced {
     }
 
     /// The own labels of a Thanos Query. It matches on them, but series lack them.
-    pub(super) fn implied_labels(&self, tenant_label: &str) -> LabelSet {
+    pub(super) fn implied_labels(&self, tenant_label: &str) -> StoreLabels {
         let first = self.label_sets.first().filter(|_| self.is_thanos_query());
         let mut labels = first.cloned().unwrap_or_default();
         labels.retain(|name, value| {
@@ -228,7 +228,7 @@ impl Announced {
 
     /// Whether it has tenants that its series do not name in this label.
     pub(super) fn hides_tenants(&self, tenant_label: &str) -> bool {
-        let has_label = |labels: &LabelSet| labels.contains_key(tenant_label);
+        let has_label = |labels: &StoreLabels| labels.contains_key(tenant_label);
         let timed = || self.inner.iter().filter(|it| it.start_ms != i64::MIN);
         match self.component.as_str() {
             "receive" => !self.label_sets.iter().all(has_label),
@@ -242,7 +242,7 @@ impl Announced {
 }
 
 /// The further stores of a Thanos Query. Only their labels show them, or its own first time.
-fn timeless(timed: &BTreeSet<Inner>, label_sets: &[LabelSet]) -> Vec<Inner> {
+fn timeless(timed: &BTreeSet<Inner>, label_sets: &[StoreLabels]) -> Vec<Inner> {
     let known = BTreeSet::from_iter(timed.iter().map(|inner| &inner.labels));
     // It adds its own labels to each set.
     let mut unknown = Vec::from_iter(label_sets.iter().filter(|labels| {
@@ -251,19 +251,19 @@ fn timeless(timed: &BTreeSet<Inner>, label_sets: &[LabelSet]) -> Vec<Inner> {
                 .iter()
                 .any(|it| it.iter().all(|(name, value)| labels.get(name) == Some(value)))
     }));
-    let any = LabelSet::new();
+    let any = StoreLabels::new();
     if !timed.is_empty() && timed.iter().all(|it| it.start_ms > i64::MIN) {
         unknown.push(&any);
     }
     unknown.into_iter().cloned().map(Inner::timeless).collect()
 }
 
-fn label_set(sent: ZLabelSet) -> LabelSet {
+fn label_set(sent: ZLabelSet) -> StoreLabels {
     let labels = sent.labels.into_iter().filter(|label| !label.value.is_empty());
     labels.map(|label| (label.name, label.value)).collect()
 }
 
-pub(super) fn may_match(labels: &LabelSet, matchers: &[Matcher]) -> bool {
+pub(super) fn may_match(labels: &StoreLabels, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|it| labels.get(it.name()).is_none_or(|value| it.matches(value)))
 }
 
@@ -273,7 +273,7 @@ fn reaches_back(start_ms: i64, lost_start_ms: i64, times: TimeRange) -> bool {
         <= lost_start_ms.saturating_add(START_SKEW_MS_MAX).min(times.end_ms).max(times.start_ms)
 }
 
-fn are_pair(one: &LabelSet, other: &LabelSet, replica_labels: &[String]) -> bool {
+fn are_pair(one: &StoreLabels, other: &StoreLabels, replica_labels: &[String]) -> bool {
     one.keys().eq(other.keys())
         && one.iter().zip(other.values()).all(|((name, own), theirs)| {
             own == theirs || replica_labels.contains(name) && shard_of(own) == shard_of(theirs)

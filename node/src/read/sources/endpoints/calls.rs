@@ -30,7 +30,7 @@ const UNREACHABLE: [ErrorKind; 4] = [
 
 /// The fields of Thanos' message that a reader needs.
 #[derive(Clone, PartialEq, prost::Message)]
-pub(super) struct InfoResponse {
+pub(super) struct StoreInfoReply {
     #[prost(message, repeated, tag = "1")]
     pub label_sets: Vec<ZLabelSet>,
     #[prost(string, tag = "2")]

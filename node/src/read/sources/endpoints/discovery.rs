@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
 use super::Surroundings;
-use super::file::Entry;
+use super::file::EndpointEntry;
 use super::store::{Remembered, Store};
 
 const LOOK_UP_EVERY: Duration = Duration::from_secs(5);
@@ -25,19 +25,19 @@ pub(super) const FORGET_AFTER: Duration = Duration::from_secs(15 * 60);
 const SURGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// The stores of an entry. Dropping it ends their tasks.
-pub(super) struct Discovered {
-    shared: Arc<Shared>,
+pub(super) struct FoundStores {
+    shared: Arc<Discovery>,
     _looking_up: JoinSet<()>,
 }
 
-struct Shared {
+struct Discovery {
     around: Arc<Surroundings>,
-    members: Mutex<BTreeMap<String, Member>>,
+    members: Mutex<BTreeMap<String, FoundStore>>,
     /// Stands for the stores of a name that has had no address yet. It is always down.
     unresolved: Arc<Store>,
 }
 
-struct Member {
+struct FoundStore {
     store: Arc<Store>,
     /// `None` unless DNS has it.
     watching: Option<JoinSet<()>>,
@@ -47,15 +47,15 @@ struct Member {
     joined_at: Option<Instant>,
 }
 
-impl Discovered {
+impl FoundStores {
     pub(super) fn start(
-        entry: &Arc<Entry>,
+        entry: &Arc<EndpointEntry>,
         memory: Option<&BTreeMap<String, Remembered>>,
         around: &Arc<Surroundings>,
-    ) -> Discovered {
+    ) -> FoundStores {
         let address = &entry.spec.address;
         let unresolved = Arc::new(Store::new(entry, address, None, around));
-        let shared = Shared { around: around.clone(), members: Mutex::default(), unresolved };
+        let shared = Discovery { around: around.clone(), members: Mutex::default(), unresolved };
         let shared = Arc::new(shared);
         for (address, remembered) in memory.into_iter().flatten() {
             let member = shared.member(address, Some(remembered.clone()));
@@ -67,10 +67,10 @@ impl Discovered {
         } else {
             looking_up.spawn(shared.clone().keep_looking_up());
         }
-        Discovered { shared, _looking_up: looking_up }
+        FoundStores { shared, _looking_up: looking_up }
     }
 
-    pub(super) fn entry(&self) -> &Entry {
+    pub(super) fn entry(&self) -> &EndpointEntry {
         &self.shared.unresolved.entry
     }
 
@@ -83,10 +83,10 @@ impl Discovered {
     }
 }
 
-impl Shared {
-    fn member(&self, address: &str, remembered: Option<Remembered>) -> Member {
+impl Discovery {
+    fn member(&self, address: &str, remembered: Option<Remembered>) -> FoundStore {
         let store = Store::new(&self.unresolved.entry, address, remembered, &self.around);
-        Member {
+        FoundStore {
             store: store.into(),
             watching: None,
             added_at: Instant::now(),
@@ -95,7 +95,7 @@ impl Shared {
         }
     }
 
-    async fn keep_looking_up(self: Arc<Shared>) {
+    async fn keep_looking_up(self: Arc<Discovery>) {
         loop {
             let found = self.around.dial.resolve(Seed::of(&self.unresolved.address)).await;
             match found {
@@ -127,7 +127,7 @@ impl Shared {
         let mut members = self.members.lock();
         let now = Instant::now();
         for address in addresses {
-            let new = || Member { joined_at: Some(now), ..self.member(address, None) };
+            let new = || FoundStore { joined_at: Some(now), ..self.member(address, None) };
             members.entry(address.clone()).or_insert_with(new).keep_calling();
         }
         let left = members.extract_if(.., |address, _| !addresses.contains(address));
@@ -146,7 +146,7 @@ impl Shared {
     }
 }
 
-impl Member {
+impl FoundStore {
     fn keep_calling(&mut self) {
         self.left_at = None;
         self.store.is_unconfirmed.store(false, Ordering::Relaxed);
@@ -163,7 +163,7 @@ impl Member {
     }
 
     /// Shards of a Store Gateway announce the same, so only a later one replaces one, and once.
-    fn take_place_of(&mut self, other: &Member, left_at: Instant) -> bool {
+    fn take_place_of(&mut self, other: &FoundStore, left_at: Instant) -> bool {
         let Some(theirs) = other.store.remembered().map(|it| it.announced) else { return true };
         let Some(own) = self.store.announced_if_up() else { return false };
         let is_later = |at: &mut Instant| {

@@ -43,7 +43,7 @@ pub(super) struct Spec {
     tls: Option<StoreTls>,
 }
 
-pub(super) struct Entry {
+pub(super) struct EndpointEntry {
     pub spec: Spec,
     pub tls: Option<Arc<ClientConfig>>,
 }
@@ -53,14 +53,14 @@ pub(crate) struct EndpointsFile {
     flags: Vec<String>,
     inline: String,
     path: PathBuf,
-    current: watch::Sender<Vec<Arc<Entry>>>,
+    current: watch::Sender<Vec<Arc<EndpointEntry>>>,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct File {
+struct FileContent {
     #[serde(deserialize_with = "or_default")]
-    default_client_config: Client,
+    default_client_config: ClientSpec,
     /// It is required, so that a file which is being written does not remove all endpoints.
     endpoints: Option<Vec<FileEntry>>,
 }
@@ -76,7 +76,7 @@ struct FileEntry {
     #[serde(deserialize_with = "is_on")]
     group: bool,
     #[serde(deserialize_with = "or_default")]
-    client_config: Client,
+    client_config: ClientSpec,
     /// Every endpoint is strict.
     #[serde(rename = "strict")]
     _strict: Option<IgnoredAny>,
@@ -86,7 +86,7 @@ struct FileEntry {
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct Client {
+struct ClientSpec {
     #[serde(deserialize_with = "or_default")]
     tls_config: Tls,
     #[serde(deserialize_with = "given")]
@@ -147,7 +147,7 @@ impl EndpointsFile {
         !self.flags.is_empty() || !self.inline.is_empty() || self.path != PathBuf::new()
     }
 
-    pub(super) fn subscribe(&self) -> watch::Receiver<Vec<Arc<Entry>>> {
+    pub(super) fn subscribe(&self) -> watch::Receiver<Vec<Arc<EndpointEntry>>> {
         self.current.subscribe()
     }
 
@@ -181,7 +181,7 @@ impl EndpointsFile {
         let entries = specs.into_iter().map(|spec| {
             let tls = spec.tls.as_ref().map(StoreTls::config).transpose();
             let tls = tls.map_err(|error| format!("{}: {error}", spec.address))?;
-            Ok(Arc::new(Entry { spec, tls }))
+            Ok(Arc::new(EndpointEntry { spec, tls }))
         });
         self.current.send_replace(entries.collect::<Result<_, String>>()?);
         Ok(true)
@@ -203,7 +203,7 @@ impl std::fmt::Display for Owner {
 
 /// Paths are relative to `folder`.
 pub(super) fn specs_of(text: &str, flags: &[String], folder: &Path) -> Result<Vec<Spec>, String> {
-    let File { default_client_config, endpoints } =
+    let FileContent { default_client_config, endpoints } =
         yaml::document(text).map_err(|error| match yaml::document::<Vec<IgnoredAny>>(text) {
             Ok(_) => "it is a list, as in Thanos' --store.sd-files: write its targets as \
                       `endpoints: [{address: 'HOST:PORT'}]`"
@@ -228,7 +228,7 @@ pub(super) fn specs_of(text: &str, flags: &[String], folder: &Path) -> Result<Ve
 }
 
 impl FileEntry {
-    fn spec(&self, default: &Client, folder: &Path) -> Result<Spec, String> {
+    fn spec(&self, default: &ClientSpec, folder: &Path) -> Result<Spec, String> {
         // `dns+` finds the addresses of both families.
         let address = self.address.replacen("dnsdualstack+", "dns+", 1);
         let mut address = address.as_str();
@@ -275,7 +275,7 @@ impl FileEntry {
     }
 }
 
-impl Client {
+impl ClientSpec {
     fn authorization(&self, folder: &Path) -> Result<Option<AsciiMetadataValue>, String> {
         let token = match (&self.bearer_token, text_of(self.bearer_token_file.as_ref(), folder)?) {
             (Some(_), Some(_)) => {

@@ -20,7 +20,7 @@ pub(super) const VIA_PAIR: &str = "pair:";
 
 /// A store as far as it is known.
 #[derive(Clone, Copy)]
-pub(super) struct Known<'s> {
+pub(super) struct KnownStore<'s> {
     pub owner: &'s Owner,
     /// The tenant of all its series, or of those without a tenant label.
     pub tenant: &'s TenantName,
@@ -30,7 +30,7 @@ pub(super) struct Known<'s> {
     pub down_ms: i64,
 }
 
-impl Known<'_> {
+impl KnownStore<'_> {
     /// The matchers of the calls that together find the selected series. No series is in two.
     pub(super) fn selectors_for(self, selection: &Selection) -> Vec<Vec<Matcher>> {
         let mut all = self.by_tenant(selection);

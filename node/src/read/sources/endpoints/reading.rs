@@ -17,13 +17,13 @@ use super::announced::Announced;
 use super::calls::{RawCall, describe};
 use super::file::Owner;
 use super::matching::{VIA_BESIDE, VIA_LABEL, VIA_PAIR};
-use super::requests::{Call, Wanted};
+use super::requests::{StoreCall, WantedData};
 use super::store::Store;
 use super::unpacking::{Unpacked, Unpacker};
 use super::{Endpoints, Surroundings};
 use crate::codes::Code::{NotDeleted, OnlyDownsampled};
 use crate::read::context::{
-    Fetched, Notice, Reach, ReadContext, ReadError, TenantScope, TimeRange,
+    EndpointReach, Fetched, Notice, ReadContext, ReadError, TenantScope, TimeRange,
 };
 
 /// A year of one series that is scraped every five seconds fits.
@@ -33,14 +33,14 @@ const BATCH_BYTES: usize = 256 << 10;
 /// What a message costs beside its bytes, so that a stream of empty ones ends too.
 const MESSAGE_BYTES: usize = 64;
 
-/// What [`Reach::OnlyWarn`] says of a store. Version 0.5 looks for these words.
+/// What [`EndpointReach::OnlyWarn`] says of a store. Version 0.5 looks for these words.
 const NOT_DELETED: &str =
     "may have such series too. They are not deleted, and queries still show them";
 
 /// The stores of one query.
 pub(crate) struct Reachable {
     stores: Vec<Arc<Store>>,
-    reach: Reach,
+    reach: EndpointReach,
     own_id: String,
     around: Arc<Surroundings>,
     /// Why stores were too slow, by their addresses. Further reads do not wait for them.
@@ -49,9 +49,9 @@ pub(crate) struct Reachable {
 
 impl Endpoints {
     /// `None` if the query reads none.
-    pub(crate) fn reachable(&self, reach: Reach) -> Option<Reachable> {
+    pub(crate) fn reachable(&self, reach: EndpointReach) -> Option<Reachable> {
         let stores =
-            Some(self.stores()).filter(|all| reach != Reach::Nowhere && !all.is_empty())?;
+            Some(self.stores()).filter(|all| reach != EndpointReach::Nowhere && !all.is_empty())?;
         Some(Reachable {
             stores,
             reach,
@@ -74,7 +74,8 @@ impl Reachable {
         selection: &Selection,
         via: &[Matcher],
     ) -> Result<Fetched<PackedSeries>, ReadError> {
-        let read = Read { context, reachable: self, selection, via, wanted: Wanted::Series };
+        let read =
+            StoresRead { context, reachable: self, selection, via, wanted: WantedData::Series };
         let Fetched { parts, notices } = read.all(Unpacked::into_series).await?;
         Ok(Fetched { parts: parts.into_iter().flatten().collect(), notices })
     }
@@ -87,7 +88,13 @@ impl Reachable {
         selection: &Selection,
         via: &[Matcher],
     ) -> Result<Fetched<BTreeSet<String>>, ReadError> {
-        let read = Read { context, reachable: self, selection, via, wanted: Wanted::Texts(name) };
+        let read = StoresRead {
+            context,
+            reachable: self,
+            selection,
+            via,
+            wanted: WantedData::Texts(name),
+        };
         read.all(|found| found.texts).await
     }
 
@@ -97,8 +104,8 @@ impl Reachable {
         family: &str,
     ) -> Result<Fetched<BTreeSet<MetadataEntry>>, ReadError> {
         let selection = &context.selection(&[], TimeRange::ALWAYS);
-        let wanted = Wanted::Metadata(family);
-        let read = Read { context, reachable: self, selection, via: &[], wanted };
+        let wanted = WantedData::Metadata(family);
+        let read = StoresRead { context, reachable: self, selection, via: &[], wanted };
         read.all(|found| found.metadata).await
     }
 }
@@ -112,15 +119,15 @@ struct StoreReply {
 
 /// One read of the stores.
 #[derive(Clone, Copy)]
-struct Read<'a> {
+struct StoresRead<'a> {
     context: &'a ReadContext,
     reachable: &'a Reachable,
     selection: &'a Selection,
     via: &'a [Matcher],
-    wanted: Wanted<'a>,
+    wanted: WantedData<'a>,
 }
 
-impl Read<'_> {
+impl StoresRead<'_> {
     async fn all<T>(self, part_of: fn(Unpacked) -> T) -> Result<Fetched<T>, ReadError> {
         let mut notices = Vec::new();
         let mut asked = Vec::new();
@@ -158,13 +165,14 @@ impl Read<'_> {
     /// The labels in which servers may differ, if one of them is enough for the first caller.
     fn pair_labels(self) -> Vec<String> {
         let own = match self.reachable.reach {
-            Reach::OneOfEachPair => &self.reachable.around.replica_labels,
+            EndpointReach::OneOfEachPair => &self.reachable.around.replica_labels,
             _ => &self.context.request.labels.replica_labels,
         };
         let sent = self.via.iter().filter_map(|it| it.value().strip_prefix(VIA_PAIR));
         let all = own.iter().map(String::as_str).chain(sent);
         // The values of a replica label are the servers themselves.
-        let all = all.filter(|label| !matches!(self.wanted, Wanted::Texts(name) if name == *label));
+        let all =
+            all.filter(|label| !matches!(self.wanted, WantedData::Texts(name) if name == *label));
         all.map(str::to_owned).collect()
     }
 
@@ -237,16 +245,16 @@ impl Read<'_> {
                 false => via.value(),
             });
             via.any(|id| it.cluster.as_deref() == Some(id))
-                || self.reachable.reach == Reach::NoQueriers && it.is_querier()
-                || matches!(self.wanted, Wanted::Metadata(_)) && !it.has_metadata
+                || self.reachable.reach == EndpointReach::NoQueriers && it.is_querier()
+                || matches!(self.wanted, WantedData::Metadata(_)) && !it.has_metadata
         });
-        let is_of_tenant = matches!(self.wanted, Wanted::Texts(name) if name == self.context.request.labels.tenant_label);
+        let is_of_tenant = matches!(self.wanted, WantedData::Texts(name) if name == self.context.request.labels.tenant_label);
         let has_no_such_label = is_of_tenant && store.has_labeled_tenants();
         !is_skipped && !has_no_such_label && !store.selectors_for(self.selection).is_empty()
     }
 
     fn why_not_read(self, store: &Store) -> Option<String> {
-        if self.reachable.reach == Reach::OnlyWarn {
+        if self.reachable.reach == EndpointReach::OnlyWarn {
             return Some(NotDeleted.tag(NOT_DELETED));
         }
         let reads_all = self.context.request.scope == TenantScope::All;
@@ -257,7 +265,7 @@ impl Read<'_> {
                 !reads_all && store.remembered().is_some_and(|it| it.announced.is_thanos_query())
             }
         };
-        (may_be_foreign && matches!(self.wanted, Wanted::Metadata(_)))
+        (may_be_foreign && matches!(self.wanted, WantedData::Metadata(_)))
             .then(|| "is left out, because its metadata may be of other tenants".to_owned())
     }
 
@@ -298,8 +306,8 @@ impl Read<'_> {
         matchers: Vec<Matcher>,
         until: Instant,
     ) -> Result<Vec<Unpacked>, ReadError> {
-        let Read { selection, wanted, .. } = self;
-        let call = Call {
+        let StoresRead { selection, wanted, .. } = self;
+        let call = StoreCall {
             announced,
             selection,
             wanted,
@@ -311,7 +319,8 @@ impl Read<'_> {
         };
         let mut found = match self.send(store, call, until).await {
             Err(ReadError::Unavailable(why)) if call.is_strict => {
-                let mut found = self.send(store, Call { is_strict: false, ..call }, until).await?;
+                let mut found =
+                    self.send(store, StoreCall { is_strict: false, ..call }, until).await?;
                 found.warnings.extend(found.warnings.is_empty().then_some(why));
                 found
             }
@@ -336,10 +345,10 @@ impl Read<'_> {
     async fn read_histograms_apart(
         self,
         store: &Store,
-        call: Call<'_>,
+        call: StoreCall<'_>,
         until: Instant,
     ) -> Result<Vec<Unpacked>, ReadError> {
-        let mut first = self.send(store, Call { has_extremes: false, ..call }, until).await?;
+        let mut first = self.send(store, StoreCall { has_extremes: false, ..call }, until).await?;
         if first.texts.is_empty() {
             return Ok(vec![first]);
         }
@@ -347,7 +356,7 @@ impl Read<'_> {
         let floats = Matcher::new(METRIC_NAME, MatchOp::Regex, &names);
         let floats = floats.map_err(|error| ReadError::Unavailable(error.to_string()))?;
         let matchers = &[call.matchers, &[floats]].concat();
-        match self.send(store, Call { matchers, ..call }, until).await {
+        match self.send(store, StoreCall { matchers, ..call }, until).await {
             Err(ReadError::Unavailable(why)) => {
                 first.warnings.insert(format!(
                     "downsampled floats are missing, as a metric may have histograms too ({why}); \
@@ -362,7 +371,7 @@ impl Read<'_> {
     async fn send(
         self,
         store: &Store,
-        call: Call<'_>,
+        call: StoreCall<'_>,
         until: Instant,
     ) -> Result<Unpacked, ReadError> {
         let began = Instant::now();
@@ -407,14 +416,14 @@ impl Read<'_> {
                 self.context.compute(move || unpacker.add_all(&batch).map(|()| unpacker));
             unpacker = unpacked.await??;
         }
-        if let (Wanted::Texts(""), Some(label)) = (self.wanted, &unpacker.tenant_label) {
+        if let (WantedData::Texts(""), Some(label)) = (self.wanted, &unpacker.tenant_label) {
             unpacker.found.texts.remove(label);
         }
         self.context.slot.count_endpoint(&store.address, began, unpacker.found.series, total_bytes);
         Ok(unpacker.found)
     }
 
-    fn failed(self, call: Call<'_>, status: &Status) -> ReadError {
+    fn failed(self, call: StoreCall<'_>, status: &Status) -> ReadError {
         if status.code() != Code::ResourceExhausted || !call.announced.is_granary() {
             return ReadError::Unavailable(describe(status));
         }

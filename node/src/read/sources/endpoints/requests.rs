@@ -8,7 +8,7 @@ use storage::Selection;
 
 use super::announced::Announced;
 use super::matching::VIA_LABEL;
-use super::unpacking::{COARSE_MS, Content, FINE_MS};
+use super::unpacking::{COARSE_MS, FINE_MS, MessageKind};
 use crate::read::context::label_rules::present;
 use crate::read::context::scope::op_number;
 
@@ -20,7 +20,7 @@ const TIME_MS_MAX: i64 = 9_223_309_901_257_974_000;
 
 /// What a read wants of the selected series.
 #[derive(Clone, Copy)]
-pub(super) enum Wanted<'a> {
+pub(super) enum WantedData<'a> {
     Series,
     /// The values of a label, or the names if it is "".
     Texts(&'a str),
@@ -28,21 +28,21 @@ pub(super) enum Wanted<'a> {
     Metadata(&'a str),
 }
 
-impl Wanted<'_> {
+impl WantedData<'_> {
     /// Whether a store's error only says that it cannot have the label. Prometheus 2 refuses
     /// names such as `service.name`, and a sidecar passes that on as text.
     pub(super) fn is_absent_by(self, error: &str) -> bool {
-        matches!(self, Wanted::Texts(name) if !is_plain(name))
+        matches!(self, WantedData::Texts(name) if !is_plain(name))
             && error.contains("invalid label name")
     }
 }
 
 #[derive(Clone, Copy)]
-pub(super) struct Call<'a> {
+pub(super) struct StoreCall<'a> {
     pub announced: &'a Announced,
     /// Its matchers do not count.
     pub selection: &'a Selection,
-    pub wanted: Wanted<'a>,
+    pub wanted: WantedData<'a>,
     pub matchers: &'a [Matcher],
     /// The matchers on [`VIA_LABEL`].
     pub via: &'a [Matcher],
@@ -53,25 +53,25 @@ pub(super) struct Call<'a> {
 }
 
 /// The path, the message, and what comes back.
-type Encoded = (&'static str, Vec<u8>, Content);
+type EncodedCall = (&'static str, Vec<u8>, MessageKind);
 
-impl Call<'_> {
-    pub(super) fn encode(self) -> Encoded {
+impl StoreCall<'_> {
+    pub(super) fn encode(self) -> EncodedCall {
         let [start, end] = self.times();
         let partial_response_strategy = self.strategy();
         match self.wanted {
-            Wanted::Series if self.selection.exemplars => {
+            WantedData::Series if self.selection.exemplars => {
                 let query = self.exemplar_query();
                 let request = pb::ExemplarsRequest { query, start, end, partial_response_strategy };
-                ("/thanos.Exemplars/Exemplars", request.encode_to_vec(), Content::Exemplars)
+                ("/thanos.Exemplars/Exemplars", request.encode_to_vec(), MessageKind::Exemplars)
             }
-            Wanted::Series => self.for_series(),
-            Wanted::Texts(name) => self.for_labels(name),
-            Wanted::Metadata(family) => {
+            WantedData::Series => self.for_series(),
+            WantedData::Texts(name) => self.for_labels(name),
+            WantedData::Metadata(family) => {
                 let metric = family.to_owned();
                 let request =
                     pb::MetricMetadataRequest { metric, limit: -1, partial_response_strategy };
-                ("/thanos.Metadata/MetricMetadata", request.encode_to_vec(), Content::Metadata)
+                ("/thanos.Metadata/MetricMetadata", request.encode_to_vec(), MessageKind::Metadata)
             }
         }
     }
@@ -115,7 +115,7 @@ impl Call<'_> {
 
     /// With a matcher, a store has to read series instead of its index. So none is added
     /// needlessly, and the passed clusters travel as replica labels.
-    fn for_labels(self, name: &str) -> Encoded {
+    fn for_labels(self, name: &str) -> EncodedCall {
         let mut matchers = self.matchers.to_vec();
         let may_ask_prometheus =
             self.announced.component == "sidecar" || self.announced.is_thanos_query();
@@ -136,7 +136,7 @@ impl Call<'_> {
                 partial_response_strategy,
                 ..<_>::default()
             };
-            return ("/thanos.Store/LabelNames", request.encode_to_vec(), Content::Texts);
+            return ("/thanos.Store/LabelNames", request.encode_to_vec(), MessageKind::Texts);
         }
         let request = pb::LabelValuesRequest {
             label: name.to_owned(),
@@ -147,10 +147,10 @@ impl Call<'_> {
             partial_response_strategy,
             ..<_>::default()
         };
-        ("/thanos.Store/LabelValues", request.encode_to_vec(), Content::Texts)
+        ("/thanos.Store/LabelValues", request.encode_to_vec(), MessageKind::Texts)
     }
 
-    fn for_series(self) -> Encoded {
+    fn for_series(self) -> EncodedCall {
         let Selection { labels_only, resolution_max_ms, .. } = *self.selection;
         // Only a Store Gateway returns all aggregates. granary may return averages instead.
         let resolution_max_ms = match resolution_max_ms {
@@ -176,7 +176,7 @@ impl Call<'_> {
             ..<_>::default()
         };
         let content =
-            Content::Series { labels_only, resolution_max_ms, has_extremes: self.has_extremes };
+            MessageKind::Series { labels_only, resolution_max_ms, has_extremes: self.has_extremes };
         ("/thanos.Store/Series", request.encode_to_vec(), content)
     }
 }

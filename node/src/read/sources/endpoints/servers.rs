@@ -10,9 +10,9 @@ const SERVERS_MAX: usize = 32;
 
 /// Each server with the time when it was last seen. Empty if the address has only one.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Servers(Vec<(Arc<Announced>, i64)>);
+pub(super) struct SeenServers(Vec<(Arc<Announced>, i64)>);
 
-impl Servers {
+impl SeenServers {
     /// Records the responses to simultaneous calls. Only a difference among those proves several
     /// servers, since one server may change its labels over time.
     ///
@@ -46,7 +46,7 @@ mod tests {
 
     #[test]
     fn only_shards_that_respond_at_the_same_time_count_as_different_servers() {
-        let mut servers = Servers::default();
+        let mut servers = SeenServers::default();
         for (minute, replicas, are_twins) in [
             (0, "k8s-shard-2-0 k8s-shard-2-0", true),
             (1, "k8s-0 k8s-0", true),

@@ -19,10 +19,10 @@ use tonic::{Response, Streaming};
 
 use super::Surroundings;
 use super::announced::Announced;
-use super::calls::{InfoResponse, RawCall, describe};
-use super::file::{Entry, Owner, Spec};
-use super::matching::Known;
-use super::servers::{Servers, is_same_server};
+use super::calls::{RawCall, StoreInfoReply, describe};
+use super::file::{EndpointEntry, Owner, Spec};
+use super::matching::KnownStore;
+use super::servers::{SeenServers, is_same_server};
 use crate::config::endpoints::host_of;
 use crate::env::StoreAddress;
 use crate::read::context::ReadError;
@@ -61,7 +61,7 @@ impl PartialEq for Remembered {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Health {
+pub(super) enum StoreHealth {
     /// The first call of `Info` has not ended.
     Untried,
     Up,
@@ -74,24 +74,24 @@ pub(super) enum Health {
 #[derive(Clone, Debug)]
 pub(super) struct Status {
     pub remembered: Option<Remembered>,
-    pub health: Health,
+    pub health: StoreHealth,
 }
 
 /// A server with the StoreAPI.
 pub(crate) struct Store {
-    pub(super) entry: Arc<Entry>,
+    pub(super) entry: Arc<EndpointEntry>,
     pub address: String,
     pub(super) around: Arc<Surroundings>,
     channel: Mutex<Option<Channel>>,
     pub(super) status: watch::Sender<Status>,
-    servers: Mutex<Servers>,
+    servers: Mutex<SeenServers>,
     /// Set while DNS cannot confirm its address.
     pub(super) is_unconfirmed: AtomicBool,
 }
 
 impl Store {
     pub(super) fn new(
-        entry: &Arc<Entry>,
+        entry: &Arc<EndpointEntry>,
         address: &str,
         remembered: Option<Remembered>,
         around: &Arc<Surroundings>,
@@ -103,7 +103,7 @@ impl Store {
             channel: Mutex::default(),
             servers: Mutex::default(),
             is_unconfirmed: AtomicBool::new(false),
-            status: watch::Sender::new(Status { remembered, health: Health::Untried }),
+            status: watch::Sender::new(Status { remembered, health: StoreHealth::Untried }),
         }
     }
 
@@ -125,16 +125,19 @@ impl Store {
 
     pub(super) fn announced_if_up(&self) -> Option<Arc<Announced>> {
         let Status { remembered, health } = &*self.status.borrow();
-        remembered.as_ref().filter(|_| matches!(health, Health::Up)).map(|it| it.announced.clone())
+        remembered
+            .as_ref()
+            .filter(|_| matches!(health, StoreHealth::Up))
+            .map(|it| it.announced.clone())
     }
 
     pub(super) fn has_labeled_tenants(&self) -> bool {
         matches!(self.entry.spec.owner, Owner::Labeled(_))
     }
 
-    fn known_as<'s>(&'s self, announced: Option<&'s Announced>, down_ms: i64) -> Known<'s> {
+    fn known_as<'s>(&'s self, announced: Option<&'s Announced>, down_ms: i64) -> KnownStore<'s> {
         let tenant_label = &self.around.tenant_label;
-        Known {
+        KnownStore {
             owner: &self.entry.spec.owner,
             tenant: self.tenant(),
             tenant_label,
@@ -147,7 +150,7 @@ impl Store {
     pub(super) fn selectors_for(&self, selection: &Selection) -> Vec<Vec<Matcher>> {
         let Status { remembered, health } = &*self.status.borrow();
         let down_ms = match (remembered, health) {
-            (None, _) | (_, Health::Up) => 0,
+            (None, _) | (_, StoreHealth::Up) => 0,
             (Some(it), _) => self.around.clock.now_ms().saturating_sub(it.seen_ms).max(1),
         };
         let servers = self.servers.lock();
@@ -167,7 +170,7 @@ impl Store {
     /// What it announces, once its first call has ended; or why it is down.
     pub(super) async fn when_up(&self) -> Result<Arc<Announced>, ReadError> {
         let mut changes = self.status.subscribe();
-        let tried = changes.wait_for(|it| !matches!(it.health, Health::Untried)).await;
+        let tried = changes.wait_for(|it| !matches!(it.health, StoreHealth::Untried)).await;
         let announced = tried.ok().and_then(|it| Some(it.remembered.as_ref()?.announced.clone()));
         match self.failure() {
             Some((why, _)) => Err(ReadError::Unavailable(why)),
@@ -177,7 +180,7 @@ impl Store {
 
     pub(super) async fn when_down(&self) -> ReadError {
         let mut changes = self.status.subscribe();
-        drop(changes.wait_for(|it| matches!(it.health, Health::Down { .. })).await);
+        drop(changes.wait_for(|it| matches!(it.health, StoreHealth::Down { .. })).await);
         ReadError::Unavailable(self.failure().unwrap_or_default().0)
     }
 
@@ -235,7 +238,7 @@ impl Store {
     }
 
     pub(super) fn connect(&self) -> Result<Channel, String> {
-        let Entry { spec, tls } = &*self.entry;
+        let EndpointEntry { spec, tls } = &*self.entry;
         // An ingress routes by the name, which its addresses do not tell.
         let named = match Seed::of(&spec.address) {
             Seed::Addresses(_) => &spec.address,
@@ -264,7 +267,7 @@ impl Store {
     ) -> Result<Announced, String> {
         let (head, mut messages, _) = called.map_err(|status| describe(&status))?.into_parts();
         let message = messages.message().await.map_err(|status| describe(&status))?;
-        let info = message.and_then(|message| InfoResponse::decode(message).ok());
+        let info = message.and_then(|message| StoreInfoReply::decode(message).ok());
         let info = info.ok_or("its response to Info is malformed")?;
         let [cluster, tenant_label] = [CLUSTER_KEY, TENANT_LABEL_KEY]
             .map(|key| Some(head.get(key)?.to_str().ok()?.to_owned()));
@@ -314,8 +317,8 @@ impl Store {
             );
         }
         let remembered = Some(Remembered { announced: Arc::new(announced), seen_ms });
-        let before = self.status.send_replace(Status { remembered, health: Health::Up });
-        if !matches!(before.health, Health::Up) {
+        let before = self.status.send_replace(Status { remembered, health: StoreHealth::Up });
+        if !matches!(before.health, StoreHealth::Up) {
             tracing::info!(endpoint = self.address, "an endpoint is up");
         }
     }
@@ -332,21 +335,21 @@ impl Store {
     pub(super) fn fail(&self, why: String) {
         self.status.send_modify(|status| {
             let since = match status.health {
-                Health::Down { since, .. } => since,
-                Health::Untried | Health::Up => {
+                StoreHealth::Down { since, .. } => since,
+                StoreHealth::Untried | StoreHealth::Up => {
                     tracing::warn!(endpoint = self.address, why, "an endpoint is down");
                     Instant::now()
                 }
             };
-            status.health = Health::Down { why, since };
+            status.health = StoreHealth::Down { why, since };
         });
     }
 
     /// Lets the reads go on that wait for its first call.
     pub(super) fn end_waiting(&self, why: &str) {
         self.status.send_modify(|status| {
-            if matches!(status.health, Health::Untried) {
-                status.health = Health::Down { why: why.to_owned(), since: Instant::now() };
+            if matches!(status.health, StoreHealth::Untried) {
+                status.health = StoreHealth::Down { why: why.to_owned(), since: Instant::now() };
             }
         });
     }
@@ -354,8 +357,8 @@ impl Store {
     /// Why it is down, and for how long.
     pub(crate) fn failure(&self) -> Option<(String, Duration)> {
         match &self.status.borrow().health {
-            Health::Untried | Health::Up => None,
-            Health::Down { why, since } => Some((why.clone(), since.elapsed())),
+            StoreHealth::Untried | StoreHealth::Up => None,
+            StoreHealth::Down { why, since } => Some((why.clone(), since.elapsed())),
         }
     }
 
@@ -370,7 +373,7 @@ impl Store {
         };
         json!({
             "address": self.address, "entry": self.entry.spec.address, "tenants": tenants,
-            "up": matches!(health, Health::Up), "error": self.failure().map(|(why, _)| why),
+            "up": matches!(health, StoreHealth::Up), "error": self.failure().map(|(why, _)| why),
             "component": announced.map(|it| &it.component),
             "label_sets": if shows_labels { &sets[..sets.len().min(SHOWN_SETS_MAX)] } else { &[] },
             "label_set_count": sets.len(),

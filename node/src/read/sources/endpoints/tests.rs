@@ -12,10 +12,10 @@ use proto::{Labels, Matcher, Regexes};
 use storage::{Budget, PackedSeries, Selection};
 
 use super::announced::{Announced, Inner};
-use super::calls::{InfoResponse, StoreInfo, TsdbInfo};
+use super::calls::{StoreInfo, StoreInfoReply, TsdbInfo};
 use super::file::{Owner, specs_of};
-use super::matching::Known;
-use super::unpacking::{COARSE_MS, Content, FINE_MS, Unpacked, Unpacker};
+use super::matching::KnownStore;
+use super::unpacking::{COARSE_MS, FINE_MS, MessageKind, Unpacked, Unpacker};
 use super::*;
 use crate::read::context::{ReadError, TenantScope, TimeRange};
 use crate::tenants::label_policy::matchers_of;
@@ -89,8 +89,13 @@ fn a_store_is_needed_only_if_it_may_have_the_series() {
         (None, 0, "up{tenant_id='b'}", 0, false),
     ] {
         let owner = &Owner::One(tenant("a"));
-        let known =
-            Known { owner, tenant: &tenant("a"), tenant_label: "tenant_id", announced, down_ms };
+        let known = KnownStore {
+            owner,
+            tenant: &tenant("a"),
+            tenant_label: "tenant_id",
+            announced,
+            down_ms,
+        };
         let found = known.selectors_for(&selection(text, start_ms));
         assert_eq!(!found.is_empty(), is_needed, "{text} at {start_ms}");
     }
@@ -109,7 +114,7 @@ fn over_gateways(min_time: i64, blocks: &[(&str, i64, i64)]) -> Announced {
         TsdbInfo { labels: Some(pb::ZLabelSet { labels }), min_time, max_time }
     });
     let store = Some(StoreInfo { min_time, max_time: i64::MAX, tsdb_infos: infos.collect() });
-    let info = InfoResponse { component_type: "query".to_owned(), store, ..<_>::default() };
+    let info = StoreInfoReply { component_type: "query".to_owned(), store, ..<_>::default() };
     Announced::of(info, None).expect("it has a store")
 }
 
@@ -241,14 +246,14 @@ fn message(labels: &[(&str, &str)], chunks: Vec<AggrChunk>) -> Vec<u8> {
     pb::SeriesResponse { result: Some(SeriesResult::Series(series.into())) }.encode_to_vec()
 }
 
-const SAMPLES: Content =
-    Content::Series { labels_only: false, resolution_max_ms: COARSE_MS, has_extremes: true };
+const SAMPLES: MessageKind =
+    MessageKind::Series { labels_only: false, resolution_max_ms: COARSE_MS, has_extremes: true };
 
-fn unpack(content: Content, messages: &[Vec<u8>]) -> Result<Vec<PackedSeries>, ReadError> {
+fn unpack(content: MessageKind, messages: &[Vec<u8>]) -> Result<Vec<PackedSeries>, ReadError> {
     unpack_whole(content, messages).map(Unpacked::into_series)
 }
 
-fn unpack_whole(content: Content, messages: &[Vec<u8>]) -> Result<Unpacked, ReadError> {
+fn unpack_whole(content: MessageKind, messages: &[Vec<u8>]) -> Result<Unpacked, ReadError> {
     let mut unpacker = Unpacker {
         split_label: String::new(),
         content,
@@ -295,7 +300,7 @@ fn a_call_without_extremes_only_names_downsampled_floats() {
     chunk.count = chunk.raw.take();
     chunk.sum.clone_from(&chunk.count);
     let content =
-        Content::Series { labels_only: false, resolution_max_ms: FINE_MS, has_extremes: false };
+        MessageKind::Series { labels_only: false, resolution_max_ms: FINE_MS, has_extremes: false };
     let found = unpack_whole(content, &[message(&[("__name__", "x")], vec![chunk])]).unwrap();
     assert_eq!((found.series, found.texts), (0, ["x".to_owned()].into()));
 }
@@ -331,7 +336,7 @@ proptest! {
         let default = tenant("default");
         let owner = &Owner::Labeled(scope.clone());
         let known =
-            Known { owner, tenant: &default, tenant_label: "tenant_id", announced: None, down_ms: 0 };
+            KnownStore { owner, tenant: &default, tenant_label: "tenant_id", announced: None, down_ms: 0 };
         let calls = known.selectors_for(&selection);
         for label in ["a", "b", "default", ""] {
             let labels = Labels::from_pairs([("__name__", "up"), ("tenant_id", label)]).unwrap();
@@ -348,7 +353,7 @@ proptest! {
     fn no_changed_message_panics_or_gives_an_unreadable_chunk(
         changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         content in prop::sample::select(
-            vec![SAMPLES, SAMPLES, Content::Exemplars, Content::Texts, Content::Metadata]
+            vec![SAMPLES, SAMPLES, MessageKind::Exemplars, MessageKind::Texts, MessageKind::Metadata]
         ),
     ) {
         let mut bytes = message(&[("job", "a"), ("tenant_id", "b")], vec![chunk(&[1, 20, 300])]);

@@ -15,7 +15,7 @@ use storage::head::ENCODING_EXEMPLARS;
 use storage::packed::SeriesPacker;
 use storage::{Budget, ChunkView, PackedSeries};
 
-use super::announced::LabelSet;
+use super::announced::StoreLabels;
 use super::calls::shortened;
 use crate::read::context::{ReadError, held_bytes};
 
@@ -30,11 +30,11 @@ const TENANT_BYTES: u64 = 1024;
 
 const HISTOGRAMS: [u8; 2] = [ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
 
-type Pairs<'m> = Vec<[&'m [u8]; 2]>;
+type LabelPairs<'m> = Vec<[&'m [u8]; 2]>;
 
 /// The kind of a call's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Content {
+pub(super) enum MessageKind {
     Series { labels_only: bool, resolution_max_ms: i64, has_extremes: bool },
     Exemplars,
     Texts,
@@ -61,11 +61,11 @@ impl Unpacked {
 }
 
 pub(super) struct Unpacker {
-    pub content: Content,
+    pub content: MessageKind,
     /// Series that do not match are dropped.
     pub matchers: Vec<Matcher>,
     /// A series without such a label may match by its value here.
-    pub implied: LabelSet,
+    pub implied: StoreLabels,
     /// The tenant of all series, or of those without the tenant label.
     pub tenant: TenantName,
     /// Set if this label names the tenant.
@@ -78,8 +78,8 @@ pub(super) struct Unpacker {
 
 /// Buffers that the series of several messages share.
 #[derive(Default)]
-struct Scratch<'m> {
-    pairs: Pairs<'m>,
+struct UnpackBuffers<'m> {
+    pairs: LabelPairs<'m>,
     chunks: Vec<&'m [u8]>,
     views: Vec<ChunkView<'m>>,
     labels: Vec<u8>,
@@ -88,17 +88,19 @@ struct Scratch<'m> {
 
 impl Unpacker {
     pub(super) fn add_all(&mut self, messages: &[impl AsRef<[u8]>]) -> Result<(), ReadError> {
-        let mut scratch = Scratch::default();
+        let mut scratch = UnpackBuffers::default();
         for field in messages.iter().flat_map(|message| fields(message.as_ref())) {
             proto::throttle::point();
             match (field?, self.content) {
-                ((1, Field::Bytes(text)), Content::Texts) => self.add_text(text)?,
-                ((1, Field::Bytes(families)), Content::Metadata) => self.add_metadata(families)?,
+                ((1, Field::Bytes(text)), MessageKind::Texts) => self.add_text(text)?,
+                ((1, Field::Bytes(families)), MessageKind::Metadata) => {
+                    self.add_metadata(families)?
+                }
                 ((1, Field::Bytes(series)), _) => self.add_series(series, &mut scratch)?,
                 ((2, Field::Bytes(text)), _) if self.found.warnings.len() < WARNINGS_MAX => {
                     self.found.warnings.insert(shortened(&String::from_utf8_lossy(text)));
                 }
-                ((4, Field::Bytes(batch)), Content::Series { .. }) => {
+                ((4, Field::Bytes(batch)), MessageKind::Series { .. }) => {
                     for series in repeated(batch, 1) {
                         self.add_series(series?, &mut scratch)?;
                     }
@@ -141,13 +143,13 @@ impl Unpacker {
     fn add_series<'m>(
         &mut self,
         message: &'m [u8],
-        scratch: &mut Scratch<'m>,
+        scratch: &mut UnpackBuffers<'m>,
     ) -> Result<(), ReadError> {
         scratch.pairs.clear();
         scratch.chunks.clear();
         for field in fields(message) {
             match field? {
-                (1, Field::Bytes(set)) if self.content == Content::Exemplars => {
+                (1, Field::Bytes(set)) if self.content == MessageKind::Exemplars => {
                     repeated(set, 1).try_for_each(|label| add_pair(label?, &mut scratch.pairs))?;
                 }
                 (1, Field::Bytes(label)) => add_pair(label, &mut scratch.pairs)?,
@@ -160,23 +162,26 @@ impl Unpacker {
         }
         let Some(tenant) = self.take_labels(scratch)? else { return Ok(()) };
         match self.content {
-            Content::Series { labels_only: false, resolution_max_ms, has_extremes } => {
+            MessageKind::Series { labels_only: false, resolution_max_ms, has_extremes } => {
                 if !has_extremes && has_downsampled_floats(&scratch.chunks)? {
                     let name = scratch.pairs.iter().find(|it| it[0] == METRIC_NAME.as_bytes());
                     return self.add_text(name.map_or(&[], |it| it[1]));
                 }
                 self.add_chunks(tenant, resolution_max_ms, scratch)
             }
-            Content::Exemplars => self.add_exemplars(tenant, scratch),
-            Content::Series { .. } | Content::Texts | Content::Metadata => {
+            MessageKind::Exemplars => self.add_exemplars(tenant, scratch),
+            MessageKind::Series { .. } | MessageKind::Texts | MessageKind::Metadata => {
                 self.pack((tenant, 0), &scratch.labels, &[])
             }
         }
     }
 
     /// Writes the stored labels, and returns the tenant; `None` if the series was not asked for.
-    fn take_labels(&self, scratch: &mut Scratch<'_>) -> Result<Option<TenantName>, ReadError> {
-        let Scratch { pairs, labels, .. } = scratch;
+    fn take_labels(
+        &self,
+        scratch: &mut UnpackBuffers<'_>,
+    ) -> Result<Option<TenantName>, ReadError> {
+        let UnpackBuffers { pairs, labels, .. } = scratch;
         if !pairs.is_sorted_by(|a, b| a[0] < b[0]) {
             return Err(damaged("the labels of a series are not sorted, or one is there twice"));
         }
@@ -211,9 +216,9 @@ impl Unpacker {
         &mut self,
         tenant: TenantName,
         resolution_max_ms: i64,
-        scratch: &mut Scratch<'_>,
+        scratch: &mut UnpackBuffers<'_>,
     ) -> Result<(), ReadError> {
-        let Scratch { chunks, views, labels, decoded, .. } = scratch;
+        let UnpackBuffers { chunks, views, labels, decoded, .. } = scratch;
         views.clear();
         let mut downsampled = Vec::new();
         for chunk in chunks {
@@ -244,7 +249,7 @@ impl Unpacker {
     fn add_exemplars(
         &mut self,
         tenant: TenantName,
-        scratch: &Scratch<'_>,
+        scratch: &UnpackBuffers<'_>,
     ) -> Result<(), ReadError> {
         let mut data = Vec::new();
         let mut chunk = ChunkView {
@@ -281,7 +286,7 @@ impl Unpacker {
     }
 }
 
-fn add_pair<'m>(label: &'m [u8], pairs: &mut Pairs<'m>) -> Result<(), ReadError> {
+fn add_pair<'m>(label: &'m [u8], pairs: &mut LabelPairs<'m>) -> Result<(), ReadError> {
     if pairs.len() > proto::labels::LABELS_MAX {
         return Err(damaged("a series has too many labels"));
     }

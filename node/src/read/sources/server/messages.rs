@@ -20,11 +20,11 @@ const GROUPS_COUNTED: usize = 16;
 
 /// The responses to the selects of one call, in order.
 #[derive(Default)]
-pub struct Responses(VecDeque<(Messages, Completeness)>);
+pub struct Responses(VecDeque<(SelectMessages, Completeness)>);
 
 impl Responses {
     pub fn push(&mut self, series: Vec<PackedSeries>, completeness: Completeness) {
-        self.0.push_back((Messages::of_packed(series), completeness));
+        self.0.push_back((SelectMessages::of_packed(series), completeness));
     }
 
     pub fn has_ended(&self) -> bool {
@@ -51,7 +51,7 @@ impl Responses {
 
 /// The messages of an answer, made one by one. A series that does not fit into one message
 /// continues in the next.
-pub struct Messages {
+pub struct SelectMessages {
     parts: VecDeque<PackedSeries>,
     /// What comes next of the first part.
     group: usize,
@@ -67,10 +67,10 @@ pub struct SeriesList {
     pub is_last: bool,
 }
 
-impl Messages {
+impl SelectMessages {
     /// Messages with these series.
-    pub fn of_packed(parts: Vec<PackedSeries>) -> Messages {
-        Messages { parts: parts.into(), group: 0, series: 0, chunk: 0, has_ended: false }
+    pub fn of_packed(parts: Vec<PackedSeries>) -> SelectMessages {
+        SelectMessages { parts: parts.into(), group: 0, series: 0, chunk: 0, has_ended: false }
     }
 
     /// Makes the next message.
@@ -143,7 +143,7 @@ mod tests {
     }
 
     fn messages_of(series: Vec<SeriesChunks>) -> Vec<SeriesList> {
-        let mut rest = Messages::of_packed(vec![PackedSeries::pack(series)]);
+        let mut rest = SelectMessages::of_packed(vec![PackedSeries::pack(series)]);
         std::iter::from_fn(|| (!rest.has_ended).then(|| rest.next_series_list())).collect()
     }
 

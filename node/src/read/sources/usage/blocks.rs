@@ -15,7 +15,7 @@ use storage::timeline::{BlockState, BlockSummary, Timeline};
 use storage::usage::{BlockUsage, Grouping, UsageCache};
 use storage::{Budget, Selection};
 
-use super::{Amount, BlockRange, ROW_BYTES, Sums, UsageQuestion};
+use super::{BlockRange, ROW_BYTES, UsageAmount, UsageQuestion, UsageSums};
 use crate::read::context::{QuerySlot, ReadError};
 use crate::read::sources::stored::StaleList;
 
@@ -23,7 +23,7 @@ use crate::read::sources::stored::StaleList;
 const READS_MAX: usize = 4;
 const RANGE_STEP_MS: i64 = 300_000;
 
-pub(crate) struct Meter {
+pub(crate) struct BlockMeter {
     pub cluster: Cluster,
     pub local: Arc<LocalBlocks>,
     pub bucket: Option<Arc<BucketIndex>>,
@@ -37,35 +37,35 @@ pub(crate) struct Meter {
 }
 
 /// One report's pass over the blocks.
-struct Pass {
-    meter: Arc<Meter>,
+struct UsagePass {
+    meter: Arc<BlockMeter>,
     /// `None` for the local blocks.
     bucket: Option<Arc<BucketIndex>>,
     question: UsageQuestion,
     /// The tombstones of the question's change.
     change: OnceLock<[Vec<Tombstone>; 2]>,
     budget: Arc<Budget>,
-    sums: Mutex<Sums>,
+    sums: Mutex<UsageSums>,
 }
 
-struct Job {
+struct BlockJob {
     tenant: TenantName,
     block: BlockSummary,
     grouping: Arc<Grouping>,
 }
 
-impl Meter {
+impl BlockMeter {
     /// Sums up the blocks of `bucket`, or else the local ones.
     pub(crate) async fn measure(
         self: Arc<Self>,
         bucket: Option<Arc<BucketIndex>>,
         question: UsageQuestion,
         slot: Arc<QuerySlot>,
-    ) -> Result<Sums, ReadError> {
+    ) -> Result<UsageSums, ReadError> {
         let at_once = if bucket.is_some() { READS_MAX } else { 1 };
         let budget = slot.budget.clone();
         let (change, sums) = Default::default();
-        let pass = Arc::new(Pass { meter: self, bucket, question, change, budget, sums });
+        let pass = Arc::new(UsagePass { meter: self, bucket, question, change, budget, sums });
         let own = pass.clone();
         let jobs = slot.run(&pass.meter.blocking, move || own.plan()).await.ok_or_else(ended)??;
         let own = pass.clone();
@@ -105,8 +105,8 @@ fn ended() -> ReadError {
     ReadError::Damaged("the read ended without a result".to_owned())
 }
 
-impl Pass {
-    fn plan(&self) -> Result<Vec<Job>, ReadError> {
+impl UsagePass {
+    fn plan(&self) -> Result<Vec<BlockJob>, ReadError> {
         let selections = self.question.compile()?;
         if let Some(change) = &self.question.change {
             self.change.get_or_init(|| change.each_ref().map(|it| it.tombstones().collect()));
@@ -124,7 +124,11 @@ impl Pass {
             let grouping = Arc::new(grouping);
             for block in blocks.into_iter().filter(|block| self.share_of(block) > 0.0) {
                 if block.state != BlockState::Marked {
-                    jobs.push(Job { tenant: tenant.clone(), block, grouping: grouping.clone() });
+                    jobs.push(BlockJob {
+                        tenant: tenant.clone(),
+                        block,
+                        grouping: grouping.clone(),
+                    });
                 } else if grouping.selectors.iter().any(Vec::is_empty) {
                     // Marked blocks are not read, so only a report of all series has them.
                     sums.marked_bytes += scaled(block.span.bytes, self.share_of(&block));
@@ -164,15 +168,19 @@ impl Pass {
 
     async fn read_on_pool(
         self: Arc<Self>,
-        job: Job,
+        job: BlockJob,
         slot: Arc<QuerySlot>,
     ) -> Result<(), ReadError> {
         let Some(pool) = self.meter.polling.clone() else { return self.read(job).await };
         slot.poll_on(&pool, Box::pin(self.read(job))).await.ok_or_else(ended)?
     }
 
-    async fn usage(&self, job: &Job, grouping: &Grouping) -> Result<Arc<BlockUsage>, ReadError> {
-        let Pass { meter, budget, .. } = self;
+    async fn usage(
+        &self,
+        job: &BlockJob,
+        grouping: &Grouping,
+    ) -> Result<Arc<BlockUsage>, ReadError> {
+        let UsagePass { meter, budget, .. } = self;
         Ok(match &self.bucket {
             Some(index) => meter.cache.in_bucket(index, job.block.ulid, grouping, budget).await?,
             None => meter.cache.on_disk(&meter.local, job.block.ulid, grouping, budget)?,
@@ -180,7 +188,7 @@ impl Pass {
     }
 
     /// The selected bytes that a block keeps. Only the cutoffs that lie after it erase from it.
-    async fn kept_bytes(&self, job: &Job, cutoffs: &[Tombstone]) -> Result<i64, ReadError> {
+    async fn kept_bytes(&self, job: &BlockJob, cutoffs: &[Tombstone]) -> Result<i64, ReadError> {
         let erasing = cutoffs.iter().filter(|it| job.block.span.to_ms <= it.end_ms + 1);
         let all = job.grouping.tombstones.all().iter().chain(erasing);
         let mut grouping = Grouping::clone(&job.grouping);
@@ -188,8 +196,8 @@ impl Pass {
         Ok(self.usage(job, &grouping).await?.groups.iter().map(|it| it.bytes as i64).sum())
     }
 
-    async fn read(self: Arc<Self>, job: Job) -> Result<(), ReadError> {
-        let Pass { budget, question, .. } = &*self;
+    async fn read(self: Arc<Self>, job: BlockJob) -> Result<(), ReadError> {
+        let UsagePass { budget, question, .. } = &*self;
         let BlockSummary { ulid, span, .. } = job.block;
         let usage = self.usage(&job, &job.grouping).await?;
         if let Some([before, after]) = self.change.get() {
@@ -214,7 +222,7 @@ impl Pass {
                 continue;
             }
             let bytes = scaled(group.bytes, share);
-            let amount = Amount {
+            let amount = UsageAmount {
                 active_series: 0,
                 block_series: if question.label.is_some() { group.series } else { all_series },
                 bytes,

@@ -17,10 +17,10 @@ use query::{QueryResult, QueryTimes};
 use super::conditions::{NOW_MS, TableNode};
 use crate::http::query_api::remote_read::CAVEATS_HEADER;
 use crate::http::query_api::{QueryApi, configure};
-use crate::read::context::notices::{Effect, Reader};
+use crate::read::context::notices::{NoticeEffect, ReaderKind};
 use crate::read::context::scope::op_number;
 use crate::read::evaluation::QueryOptions;
-use crate::read::evaluation::rule_queries::Batch;
+use crate::read::evaluation::rule_queries::RuleBatch;
 use crate::read::selectors_of;
 use crate::server::access::Access;
 use crate::tenants::label_policy::Restriction;
@@ -66,17 +66,19 @@ pub(super) struct Received {
 type Outcome = Result<Received, String>;
 
 impl Route {
-    pub(super) fn reader(self) -> Reader {
+    pub(super) fn reader(self) -> ReaderKind {
         match self {
-            Route::Instant | Route::Range | Route::GrafanaRule | Route::Exemplars => Reader::Query,
-            Route::Series | Route::LabelNames | Route::LabelValues => Reader::Query,
-            Route::Strict => Reader::StrictQuery,
-            Route::Rule => Reader::Rule,
-            Route::Backfill => Reader::Backfill,
-            Route::Export | Route::RemoteRead | Route::Federation => Reader::RemoteRead,
-            Route::StoreSeries | Route::StoreExemplars => Reader::StoreApi,
-            Route::StoreLabelNames | Route::StoreLabelValues => Reader::StoreApi,
-            Route::StrictStoreSeries => Reader::StrictStoreApi,
+            Route::Instant | Route::Range | Route::GrafanaRule | Route::Exemplars => {
+                ReaderKind::Query
+            }
+            Route::Series | Route::LabelNames | Route::LabelValues => ReaderKind::Query,
+            Route::Strict => ReaderKind::StrictQuery,
+            Route::Rule => ReaderKind::Rule,
+            Route::Backfill => ReaderKind::Backfill,
+            Route::Export | Route::RemoteRead | Route::Federation => ReaderKind::RemoteRead,
+            Route::StoreSeries | Route::StoreExemplars => ReaderKind::StoreApi,
+            Route::StoreLabelNames | Route::StoreLabelValues => ReaderKind::StoreApi,
+            Route::StrictStoreSeries => ReaderKind::StrictStoreApi,
         }
     }
 
@@ -200,7 +202,7 @@ fn labels_of(result: &QueryResult) -> String {
 }
 
 async fn rule(node: &TableNode) -> Outcome {
-    let batch = Batch {
+    let batch = RuleBatch {
         group: String::new(),
         texts: vec![node.selector.to_owned()],
         watched: Vec::new(),
@@ -223,7 +225,8 @@ async fn backfill(node: &TableNode) -> Outcome {
     let times = QueryTimes::Range { start_ms: NOW_MS, end_ms: NOW_MS, step_ms: 1 };
     let evaluated = running.evaluate_as_rule(node.selector.to_owned(), times, |it| labels_of(&it));
     let data = evaluated.await.map_err(|error| error.to_string())?;
-    let has_warning = slot.notices().with(Effect::Fail, Reader::Backfill).next().is_some();
+    let has_warning =
+        slot.notices().with(NoticeEffect::Fail, ReaderKind::Backfill).next().is_some();
     Ok(Received { data, has_warning, has_info: false })
 }
 

@@ -13,7 +13,7 @@ use proto::histogram::{CounterResetHint, FloatHistogram};
 use proto::leveled;
 use query::Columns;
 
-use super::{Source, increase, is_long};
+use super::{DecodedCopy, increase, is_long};
 use crate::read::context::TimeRange;
 
 /// Relative rounding error of a window's mean, at most.
@@ -21,7 +21,7 @@ const ROUNDING: f64 = 1e-9;
 
 #[derive(Default)]
 pub(super) struct HistogramTotal {
-    last: Option<Last>,
+    last: Option<LastValue>,
     /// The total before the last reset.
     before: Option<Arc<FloatHistogram>>,
     pub is_inexact: bool,
@@ -29,7 +29,7 @@ pub(super) struct HistogramTotal {
 }
 
 /// A histogram, where it came from, and the total up to it.
-struct Last {
+struct LastValue {
     source: usize,
     at: usize,
     histogram: Arc<FloatHistogram>,
@@ -40,7 +40,7 @@ impl HistogramTotal {
     /// The value in the result for a value of a source; `None` if that is a float.
     pub(super) fn next(
         &mut self,
-        all: &[Source],
+        all: &[DecodedCopy],
         source: usize,
         at: usize,
     ) -> Option<Arc<FloatHistogram>> {
@@ -80,7 +80,7 @@ impl HistogramTotal {
             Some(Arc::new(FloatHistogram { counter_reset_hint: CounterResetHint::Unknown, ..sum }))
         });
         let total = sum.unwrap_or_else(|| Arc::clone(&histogram));
-        self.last = Some(Last { source, at, histogram, total: Arc::clone(&total) });
+        self.last = Some(LastValue { source, at, histogram, total: Arc::clone(&total) });
         Some(total)
     }
 }
@@ -101,7 +101,7 @@ fn counts_again(before: &FloatHistogram, counter: &FloatHistogram, mean: f64) ->
 }
 
 /// Whether the histograms between two others show more increase than the counts of these two.
-fn misses_increase(all: &[Source], span: [i64; 2], [first, last]: [f64; 2]) -> bool {
+fn misses_increase(all: &[DecodedCopy], span: [i64; 2], [first, last]: [f64; 2]) -> bool {
     let mut between = Vec::from_iter(all.iter().flat_map(|source| source.counts_between(span)));
     between.sort_by_key(|(time_ms, _)| *time_ms);
     let mut before = first;
@@ -113,7 +113,7 @@ fn misses_increase(all: &[Source], span: [i64; 2], [first, last]: [f64; 2]) -> b
     leveled(shown, chosen) < shown
 }
 
-impl Source {
+impl DecodedCopy {
     /// Whether a value is next to one with other buckets. The result may have a reset between them,
     /// and so needs both.
     pub(super) fn changes_buckets_at(&self, at: usize) -> bool {

@@ -22,7 +22,11 @@ fn hourly(runs: &[&[(i64, f64)]]) -> Stored {
 }
 
 /// The values of the servers' copies, and whether the query gets a warning.
-fn read_servers(servers: &[&[Stored]], wanted: Wanted, reading: Reading) -> (Columns, bool) {
+fn read_servers(
+    servers: &[&[Stored]],
+    wanted: SampleSpec,
+    reading: ReadPurpose,
+) -> (Columns, bool) {
     let replicas: Vec<Replica<'_>> = servers.iter().map(|copies| replica_of(copies)).collect();
     let slot = QuerySlot::default();
     let mut columns = Columns::default();
@@ -36,7 +40,11 @@ fn figures(servers: &[&[Stored]], start_ms: i64, resolution_max_ms: i64) -> ([f6
     let times = TimeRange { start_ms, end_ms: 3 * HOUR_MS };
     let [least, greatest, means] =
         [Aggregate::Min, Aggregate::Max, Aggregate::Average].map(|aggregate| {
-            read_servers(servers, Wanted { times, aggregate, resolution_max_ms }, Reading::Range)
+            read_servers(
+                servers,
+                SampleSpec { times, aggregate, resolution_max_ms },
+                ReadPurpose::Range,
+            )
         });
     assert!(!least.1 && !greatest.1, "extremes are exact");
     let least = least.0.values.iter().copied().fold(f64::MAX, f64::min);
@@ -96,8 +104,8 @@ fn equal_copies_give_no_warning() {
 /// Whether the engine sees a value at this time.
 fn is_seen(copies: &[Stored], end_ms: i64) -> bool {
     let times = TimeRange { start_ms: end_ms - FIVE_MINUTES_MS + 1, end_ms };
-    let wanted = Wanted { times, aggregate: Aggregate::Average, resolution_max_ms: HOUR_MS };
-    let (found, _) = read_servers(&[copies], wanted, Reading::Instant);
+    let wanted = SampleSpec { times, aggregate: Aggregate::Average, resolution_max_ms: HOUR_MS };
+    let (found, _) = read_servers(&[copies], wanted, ReadPurpose::Instant);
     found.len().checked_sub(1).is_some_and(|last| {
         let time_ms = found.timestamps[last];
         let window_ms = found.resolution_ms(last);
@@ -129,10 +137,10 @@ fn a_gap_warns_only_where_no_copy_is_complete() {
     };
     let with_gap = hourly(&[&counter(0..130), &counter(155..290)]);
     let times = TimeRange { start_ms: 0, end_ms: 5 * HOUR_MS };
-    let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+    let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
     for (minutes, warns) in [(135..145, true), (0..290, false), (0..100, false)] {
         let copies = [with_gap.clone(), hourly(&[&counter(minutes.clone())])];
-        assert_eq!(read_servers(&[&copies], wanted, Reading::Range).1, warns, "{minutes:?}");
+        assert_eq!(read_servers(&[&copies], wanted, ReadPurpose::Range).1, warns, "{minutes:?}");
     }
 }
 
@@ -152,21 +160,21 @@ fn a_gap_in_raw_samples_warns_only_if_a_downsampled_copy_fills_it() {
     let other_gap = counter_with(&resets, (0..150).chain(175..300));
     let sparse = counter_with(&resets, (0..300).step_by(10));
     let times = TimeRange { start_ms: 0, end_ms: 5 * HOUR_MS };
-    let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: 0 };
+    let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: 0 };
     for (raw, other) in [(&with_gap, &other_gap), (&with_gap, &with_gap), (&sparse, &sparse)] {
         let copies = [copy(raw, 0), copy(other, HOUR_MS)];
-        assert_eq!(read_servers(&[&copies], wanted, Reading::Range).1, raw != other);
+        assert_eq!(read_servers(&[&copies], wanted, ReadPurpose::Range).1, raw != other);
     }
 }
 
 #[test]
 fn a_reset_in_an_overlap_warns_although_the_counter_has_risen_since() {
     let times = TimeRange { start_ms: 0, end_ms: 11 * HOUR_MS };
-    let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+    let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
     for resets in [BTreeSet::from([425, 438]), BTreeSet::new()] {
         let copies =
             [378..448, 434..470].map(|minutes| copy(&counter_with(&resets, minutes), HOUR_MS));
-        assert_eq!(read_servers(&[&copies], wanted, Reading::Range).1, !resets.is_empty());
+        assert_eq!(read_servers(&[&copies], wanted, ReadPurpose::Range).1, !resets.is_empty());
     }
 }
 
@@ -193,8 +201,8 @@ proptest::proptest! {
         });
         let stored = Vec::from_iter(stored);
         let times = TimeRange { start_ms: 0, end_ms: 11 * HOUR_MS };
-        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
-        let (found, is_warned) = read_servers(&[&stored], wanted, Reading::Range);
+        let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+        let (found, is_warned) = read_servers(&[&stored], wanted, ReadPurpose::Range);
         let error = increases(&samples_of(&found)) - increases(&counter_with(&resets, all));
         proptest::prop_assert!(is_warned || error.abs() <= 5.0, "off by {error}");
     }
@@ -215,8 +223,8 @@ proptest::proptest! {
         let mut servers = [[(resolution_ms, chunks.collect())], [copy(&all, resolution_ms)]];
         servers.rotate_left(down);
         let times = TimeRange { start_ms: 0, end_ms: 8 * HOUR_MS };
-        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
-        let (found, _) = read_servers(&[&servers[0], &servers[1]], wanted, Reading::Rate);
+        let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+        let (found, _) = read_servers(&[&servers[0], &servers[1]], wanted, ReadPurpose::Rate);
         let error = increases(&samples_of(&found)) - increases(&all);
         proptest::prop_assert!(error.abs() <= 1.0, "off by {error}");
     }
@@ -236,8 +244,8 @@ proptest::proptest! {
         });
         servers.rotate_left(first);
         let times = TimeRange { start_ms: start * MINUTE_MS, end_ms: 8 * HOUR_MS };
-        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
-        let found = samples_of(&read_servers(&[&servers[0], &servers[1]], wanted, Reading::Rate).0);
+        let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+        let found = samples_of(&read_servers(&[&servers[0], &servers[1]], wanted, ReadPurpose::Rate).0);
         for [(from_ms, from), (to_ms, to)] in found.array_windows() {
             let error = to - from - (to_ms / MINUTE_MS - from_ms / MINUTE_MS) as f64;
             proptest::prop_assert!(error.abs() <= 2.0, "off by {error} at {to_ms}");
@@ -256,8 +264,8 @@ proptest::proptest! {
             copy(&counter_with(&resets, 120 * block..630), resolution_ms)
         });
         let times = TimeRange { start_ms: 0, end_ms: 11 * HOUR_MS };
-        let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms };
-        let (found, is_warned) = read_servers(&[&Vec::from_iter(copies)], wanted, Reading::Range);
+        let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms };
+        let (found, is_warned) = read_servers(&[&Vec::from_iter(copies)], wanted, ReadPurpose::Range);
         let increase = increases(&counter_with(&resets, 0..630));
         proptest::prop_assert_eq!((increases(&samples_of(&found)), is_warned), (increase, false));
     }

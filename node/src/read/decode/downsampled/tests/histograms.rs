@@ -22,8 +22,8 @@ fn chunk_of(counts: &[(i64, f64)]) -> Columns {
 }
 
 /// Histograms with these counts, as compaction downsamples them: a reset or a gap begins a chunk.
-fn source(samples: &[(i64, f64)], resolution_ms: i64) -> Source {
-    let mut source = Source { resolution_ms, replica: Some(0), ..Source::default() };
+fn source(samples: &[(i64, f64)], resolution_ms: i64) -> DecodedCopy {
+    let mut source = DecodedCopy { resolution_ms, replica: Some(0), ..DecodedCopy::default() };
     let window_ms = resolution_ms.max(1);
     for run in samples.chunk_by(|a, b| a.1 <= b.1 && b.0 - a.0 <= FIVE_MINUTES_MS) {
         let mut values = Samples::new();
@@ -59,7 +59,7 @@ fn thanos_chunk(input: &[Window], resolution_ms: i64) -> Vec<Window> {
 }
 
 /// Ten hours with a sample each minute, in chunks of Thanos: at 5 minutes and at 1 hour.
-fn thanos_sources(resets: &BTreeSet<i64>, chunk_minutes: usize) -> [Source; 2] {
+fn thanos_sources(resets: &BTreeSet<i64>, chunk_minutes: usize) -> [DecodedCopy; 2] {
     let raw = counter_with(resets, 0..600).into_iter();
     let raw = Vec::from_iter(raw.map(|(time_ms, count)| (time_ms, [count, count, 1.0])));
     let fine =
@@ -68,8 +68,8 @@ fn thanos_sources(resets: &BTreeSet<i64>, chunk_minutes: usize) -> [Source; 2] {
     [source_of_windows(&fine, FIVE_MINUTES_MS), source_of_windows(&coarse, HOUR_MS)]
 }
 
-fn source_of_windows(chunks: &[Vec<Window>], resolution_ms: i64) -> Source {
-    let mut source = Source { resolution_ms, replica: Some(0), ..Source::default() };
+fn source_of_windows(chunks: &[Vec<Window>], resolution_ms: i64) -> DecodedCopy {
+    let mut source = DecodedCopy { resolution_ms, replica: Some(0), ..DecodedCopy::default() };
     for chunk in chunks {
         let parts =
             [0, 1, 2].map(|part| Samples::from_iter(chunk.iter().map(|it| (it.0, it.1[part]))));
@@ -84,26 +84,26 @@ fn source_of_windows(chunks: &[Vec<Window>], resolution_ms: i64) -> Source {
 }
 
 /// The increase that `rate` sees, and whether the query gets a warning.
-fn increase_of(sources: &[Source]) -> (f64, bool) {
+fn increase_of(sources: &[DecodedCopy]) -> (f64, bool) {
     let (increase, notices) = increase_until(sources, 11 * HOUR_MS);
     (increase, !notices.is_empty())
 }
 
-fn increase_until(sources: &[Source], end_ms: i64) -> (f64, Vec<Notice>) {
+fn increase_until(sources: &[DecodedCopy], end_ms: i64) -> (f64, Vec<Notice>) {
     let (found, notices) = read_until(sources, end_ms);
     let count = |at| found.histograms.get(at).unwrap().count;
     (count(found.len() - 1) - count(0), notices)
 }
 
-fn read_until(sources: &[Source], end_ms: i64) -> (Columns, Vec<Notice>) {
+fn read_until(sources: &[DecodedCopy], end_ms: i64) -> (Columns, Vec<Notice>) {
     let times = TimeRange { start_ms: 0, end_ms };
-    let wanted = Wanted { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+    let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
     let window_ms = sources.iter().map(|source| source.resolution_ms).max().unwrap();
-    let chosen = Windows { sources, wanted, reading: Reading::Range, window_ms }.choose();
+    let chosen = WindowChoice { sources, wanted, reading: ReadPurpose::Range, window_ms }.choose();
     let mut found = Columns::default();
     let runs = rates::Runs::default();
     let notices =
-        counters::append(sources, chosen.shares, times, Reading::Range, &runs, &mut found);
+        counters::append(sources, chosen.shares, times, ReadPurpose::Range, &runs, &mut found);
     (found, notices)
 }
 
@@ -191,10 +191,10 @@ fn read_with_loss(
     let replicas = [Replica { raw: Vec::new(), downsampled: vec![copy] }];
     let [start_ms, end_ms] = minutes.map(|minute| minute * 60_000);
     let times = TimeRange { start_ms, end_ms };
-    let wanted = Wanted { times, aggregate, resolution_max_ms: FIVE_MINUTES_MS };
+    let wanted = SampleSpec { times, aggregate, resolution_max_ms: FIVE_MINUTES_MS };
     let slot = QuerySlot::default();
     let mut found = Columns::default();
-    read_downsampled(&replicas, &wanted, Reading::Range, &slot, &mut found).unwrap();
+    read_downsampled(&replicas, &wanted, ReadPurpose::Range, &slot, &mut found).unwrap();
     let counts = (0..found.len()).map(|at| found.histograms.get(at).unwrap().count);
     (counts.collect(), slot.take_notices().iter().cloned().collect())
 }

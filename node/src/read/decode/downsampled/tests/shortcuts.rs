@@ -76,14 +76,14 @@ proptest! {
         let servers = Vec::from_iter(servers.iter().map(|samples| stored(samples, &layout)));
         let replicas = Vec::from_iter(servers.iter().map(|copies| replica_of(copies)));
         for (aggregate, reading) in [
-            (Aggregate::Counter, Reading::Rate),
-            (Aggregate::Counter, Reading::Range),
-            (Aggregate::Max, Reading::Instant),
-            (Aggregate::Min, Reading::Range),
-            (Aggregate::Average, Reading::Rate),
+            (Aggregate::Counter, ReadPurpose::Rate),
+            (Aggregate::Counter, ReadPurpose::Range),
+            (Aggregate::Max, ReadPurpose::Instant),
+            (Aggregate::Min, ReadPurpose::Range),
+            (Aggregate::Average, ReadPurpose::Rate),
         ] {
             let times = TimeRange { start_ms, end_ms };
-            let wanted = Wanted { times, aggregate, resolution_max_ms: FIVE_MINUTES_MS };
+            let wanted = SampleSpec { times, aggregate, resolution_max_ms: FIVE_MINUTES_MS };
             let read = || {
                 let slot = QuerySlot::default();
                 let mut columns = Columns::default();
@@ -97,7 +97,7 @@ proptest! {
     #[test]
     fn runs_change_no_end_of_a_series(family in vec([scrapes(), scrapes()], 2)) {
         let times = TimeRange { start_ms: -HOUR_MS, end_ms: i64::MAX };
-        let wanted = Wanted { times, aggregate: Aggregate::Average, resolution_max_ms: 0 };
+        let wanted = SampleSpec { times, aggregate: Aggregate::Average, resolution_max_ms: 0 };
         let series = Vec::from_iter(family.iter().map(|servers| {
             let copies = servers.each_ref().map(|samples| [copy(samples, 0)]);
             let replicas = copies.each_ref().map(|copies| replica_of(copies));

@@ -11,7 +11,7 @@ use rand::{RngExt, SeedableRng};
 use super::*;
 use crate::read::context::TimeRange;
 use crate::read::decode::ha_pairs::{follow_one, with_ends};
-use crate::read::decode::samples::Wanted;
+use crate::read::decode::samples::SampleSpec;
 
 const END_S: i64 = 900;
 
@@ -49,7 +49,7 @@ impl Server {
 /// The series of a read from `start_s` to `end_s`, with the samples that have arrived by `now_s`.
 fn read(servers: &[Server], start_s: i64, end_s: i64, now_s: i64) -> BTreeMap<u32, Columns> {
     let times = TimeRange { start_ms: start_s * 1000, end_ms: end_s * 1000 };
-    let wanted = Wanted { times, aggregate: Aggregate::Average, resolution_max_ms: 0 };
+    let wanted = SampleSpec { times, aggregate: Aggregate::Average, resolution_max_ms: 0 };
     let labels = servers.iter().flat_map(|server| server.scrapes.range(start_s..=end_s + 60));
     let labels = BTreeSet::from_iter(labels.filter_map(|(_, label)| *label));
     let stored = Vec::from_iter(labels.iter().map(|label| -> (Vec<u64>, Vec<Columns>) {
@@ -58,7 +58,7 @@ fn read(servers: &[Server], start_s: i64, end_s: i64, now_s: i64) -> BTreeMap<u3
     }));
     let start_ms = times.start_ms;
     let all = stored.iter().map(|(servers, samples)| Copies { samples, servers, start_ms });
-    let mut family = Family::default();
+    let mut family = PairFamily::default();
     all.clone().for_each(|copies| family.add(copies.survey(|_| {})));
     let merged = all.map(|copies| {
         let ends = copies.ends(&family, times.end_ms);
@@ -172,7 +172,7 @@ fn up_decides_while_the_next_sample_of_the_other_server_is_missing() {
     let samples = [server(0, "11x"), server(12, "11")].map(|it| it.samples(1, 0, END_S));
     let copies = Copies { samples: &samples, servers: &[0, 1], start_ms: 0 };
     for (has_failed, end_s) in [(Some(false), 60), (None, 102), (Some(true), 132)] {
-        let mut family = Family::default();
+        let mut family = PairFamily::default();
         family.has_failed.insert(Scrape { time_ms: 60_000, server: 0 }, has_failed);
         assert_eq!(copies.ends(&family, 60_000), [end_s * 1000]);
     }
@@ -197,7 +197,7 @@ fn a_scrape_that_has_arrived_in_part_ends_no_series() {
         });
         let mut family = whole.survey(|_| {});
         family.add(late.survey(|_| {}));
-        assert_eq!(late.ends(&family, 0), late.ends(&Family::default(), 0), "{scrapes:?}");
+        assert_eq!(late.ends(&family, 0), late.ends(&PairFamily::default(), 0), "{scrapes:?}");
     }
 }
 
@@ -230,7 +230,7 @@ fn a_correction_without_a_replica_label_hides_nothing_and_is_not_hidden() {
         let kept = [copy(445..END_S, 60), copy(415..END_S, 60)];
         let all = [(&old[..], &[0, 1, UNLABELED][..]), (&new, &[UNLABELED]), (&kept, &[0, 1])];
         let all = all.map(|(samples, servers)| Copies { samples, servers, start_ms: 0 });
-        let mut family = Family::default();
+        let mut family = PairFamily::default();
         all.iter().for_each(|copies| family.add(copies.survey(|_| {})));
         (0..).zip(&up).for_each(|(server, up)| family.add_up(server, up));
         let ends = all.map(|copies| copies.ends(&family, END_S * 1000));
