@@ -1,4 +1,4 @@
-//! Merges the series of all sources, so that each is there once.
+//! Groups the series of all sources by their labels in the result, without decoding the samples.
 
 pub(super) mod pairs;
 mod placing;
@@ -26,10 +26,10 @@ use crate::read::decode::ha_pairs::ends::UNLABELED;
 use crate::read::decode::ha_pairs::ranges::read_by_range;
 use crate::read::decode::samples::{Replica, SampleSpec, read_replicas, read_wanted};
 
-/// Memory of a merged series without labels and samples, and of a row in a result.
+/// Memory for one merged series (without labels and samples) and its row in the result.
 const SERIES_BYTES: usize = 192;
 
-/// The series of an answer, each once, in the order in which the sources gave them.
+/// The distinct series of a result, in the order in which the sources returned them.
 #[derive(Default)]
 pub struct MergedSeries {
     slot: Arc<QuerySlot>,
@@ -39,9 +39,9 @@ pub struct MergedSeries {
     series: Vec<SeriesEntry>,
     /// Additional copies, grouped by series.
     further: Vec<Copy>,
-    /// The label of deltas, if any series has it.
+    /// The label pair that marks a series as deltas, if any series has it.
     delta: Option<PairId>,
-    /// The hash of each set of dropped labels, by its rank.
+    /// The ID of each server, which is the hash of its replica labels. Indexed by `Copy::dropped`.
     servers: Vec<u64>,
     /// Set if the series of HA pairs were compared.
     pub survey: Option<pairs::PairSurvey>,
@@ -55,10 +55,10 @@ struct SeriesEntry {
     further: Range<u32>,
 }
 
-/// Where a source has a series.
+/// The location of one copy of a series in [`MergedSeries::parts`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Copy {
-    /// Number of the set of labels that were dropped. Copies with the same set are of one replica.
+    /// Identifies the replica labels that were dropped, and thus the server that scraped this copy.
     dropped: u32,
     part: u32,
     group: u32,
@@ -66,8 +66,8 @@ struct Copy {
 }
 
 impl MergedSeries {
-    /// Empty, with room for all series of these parts. Assumes that the series of a group have as
-    /// many labels as its first one, and get `added` more.
+    /// Preallocates for all series of `parts`. Assumes that each series of a group has as many
+    /// labels as the first one, plus `added`.
     fn with_room(parts: &[PackedSeries], added: usize) -> MergedSeries {
         let groups = parts.iter().flat_map(PackedSeries::groups).filter(|group| !group.is_empty());
         let pairs = groups.map(|group| group.len() * (group.numbers(0).len() + added)).sum();
@@ -79,7 +79,6 @@ impl MergedSeries {
         }
     }
 
-    /// Number of series.
     pub fn len(&self) -> usize {
         self.series.len()
     }
@@ -103,7 +102,7 @@ impl MergedSeries {
         self.read_for(index, wanted, ReadPurpose::Range, columns)
     }
 
-    /// The same for any kind of selector.
+    /// Like [`MergedSeries::read`], for any [`ReadPurpose`].
     pub(super) fn read_for(
         &self,
         index: usize,
@@ -125,7 +124,7 @@ impl MergedSeries {
         read_replicas(&self.replicas(index), &wanted, reading, &self.slot, columns)
     }
 
-    /// The same for a function of a range selector, into empty columns; see [`read_by_range`].
+    /// Reads a series for a range function; see [`read_by_range`]. `columns` must be empty.
     pub(super) fn read_ranges(
         &self,
         index: usize,
@@ -144,7 +143,6 @@ impl MergedSeries {
         self.copies(index).any(|copy| copy.dropped != self.series[index].first.dropped)
     }
 
-    /// Whether the samples of series `index` are deltas.
     pub fn is_delta(&self, index: usize) -> bool {
         self.delta.is_some_and(|delta| self.pairs(index).contains(&delta))
     }
@@ -158,8 +156,8 @@ impl MergedSeries {
         replicas.push(Replica { raw: Vec::with_capacity(further.len() + 4), ..Replica::default() });
         let mut dropped = series.first.dropped;
         for copy in std::iter::once(&series.first).chain(further) {
-            // To follow one of an HA pair would lose the deltas that only the other one got. As
-            // copies of one replica, each timestamp counts once.
+            // Following one server would lose the deltas that only the other one received. So treat
+            // all copies of deltas as one replica, in which each timestamp counts once.
             if copy.dropped != dropped && !is_delta {
                 dropped = copy.dropped;
                 replicas.push(Replica::default());
@@ -177,7 +175,6 @@ impl MergedSeries {
         replicas
     }
 
-    /// The chunks of all copies of series `index`.
     pub(super) fn all_chunks(&self, index: usize) -> impl Iterator<Item = ChunkView<'_>> {
         self.copies(index).flat_map(|copy| self.chunks(copy))
     }
@@ -196,7 +193,6 @@ impl MergedSeries {
         &self.parts[copy.part as usize].groups()[copy.group as usize]
     }
 
-    /// Memory of some of the series.
     pub fn bytes(&self, series: Range<usize>) -> usize {
         let mut bytes = 0;
         for index in series {
@@ -223,11 +219,11 @@ fn bytes_expected(parts: &[PackedSeries]) -> u64 {
     bytes as u64
 }
 
-/// Merges the series of all sources by the labels that the answer shows. `names` is the query's
+/// Merges the series of all sources by their labels in the result. `names` is the query's
 /// dictionary. The workers compute the labels; this thread merges the series, in order.
 ///
 /// # Errors
-/// `Canceled` soon after the query is; `Limit` or `Busy` without memory for the merge.
+/// `Canceled` soon after the query is canceled; `Limit` or `Busy` if the merge lacks memory.
 pub fn merge(
     parts: Vec<PackedSeries>,
     rules: &LabelRules,
@@ -239,7 +235,7 @@ pub fn merge(
     slot.budget.take(bytes_expected(&parts))?;
     let series: usize = parts.iter().map(PackedSeries::len).sum();
     let workers = if series > ITEM_SERIES { workers } else { Workers::one() };
-    // This thread's share of the work is the larger one, so more helpers would only wait.
+    // This thread does most of the work, so more workers would only wait.
     let workers = Workers { count: workers.count.min(3), ..workers };
     let placing = Placing::of(&parts, rules, names);
     let mut merge = Merger {
@@ -268,18 +264,18 @@ pub fn merge(
 
 struct Merger {
     merged: MergedSeries,
-    /// Numbers of the series by their labels.
+    /// The index of each series, looked up by its labels.
     by_pairs: HashTable<u32>,
-    /// Additional copies, each with the number of its series.
+    /// Additional copies, each with the index of its series.
     further: Vec<(u32, Copy)>,
-    /// Numbers of the sets of dropped labels; the empty set is 0.
+    /// An ID for each set of dropped labels; the empty set is 0.
     dropped: BTreeMap<Vec<PairId>, u32>,
     /// Whether any series was sent with a tenant label.
     has_sent_tenants: bool,
 }
 
 impl Merger {
-    /// The series have lost the `hidden` labels already.
+    /// `hidden` holds the external labels of their block that the series already lack.
     fn add(
         &mut self,
         placed: PlacedLabels,
@@ -324,12 +320,10 @@ impl Merger {
         number
     }
 
-    /// The number of the series with these labels.
     fn find(&self, pairs: &[PairId], hash: u64) -> Option<u32> {
         self.by_pairs.find(hash, |number| self.merged.pairs(*number as usize) == pairs).copied()
     }
 
-    /// Adds a copy of the series with these labels.
     fn insert(&mut self, pairs: &[PairId], hash: u64, copy: Copy) {
         if let Some(number) = self.find(pairs, hash) {
             self.further.push((number, copy));
@@ -346,7 +340,7 @@ impl Merger {
 }
 
 impl MergedSeries {
-    /// Adds the additional copies, those of each series in order of the labels that they lost.
+    /// Stores the additional copies, and sorts each series' copies by the rank of their server.
     fn put_further(&mut self, mut further: Vec<(u32, Copy)>, ranks: &[u32]) {
         if ranks.len() > 1 {
             for series in &mut self.series {
@@ -378,9 +372,9 @@ impl MergedSeries {
     }
 }
 
-/// The rank of each set of dropped labels, in order of their names and values: the numbers depend
-/// on the order in which the sources answered, and the answer must not. Also returns the hash
-/// of each set, by its rank.
+/// Ranks the sets of dropped labels by name and value. Their IDs depend on the order in which the
+/// sources responded, and the result must not. Returns the rank for each ID, and the hash for each
+/// rank.
 fn ranks(dropped: &BTreeMap<Vec<PairId>, u32>, names: &Interner) -> (Vec<u32>, Vec<u64>) {
     let mut order: Vec<(Vec<(&str, &str)>, u32)> = dropped
         .iter()

@@ -25,19 +25,18 @@ use windows::{ChosenShares, WindowChoice, WindowShare};
 
 pub(crate) use rates::read_for_rate;
 
-/// What the samples are read for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadPurpose {
-    /// All values of a range, each of which counts.
+    /// Every value in a range, without extra values at its edges.
     Range,
-    /// The latest value at some times; see [`instants`].
+    /// The latest value at each step, for an instant selector; see [`instants`].
     Instant,
     /// A range and the windows at its edges; see [`rates`].
     Rate,
 }
 
 impl ReadPurpose {
-    /// The time to read of a copy with this resolution.
+    /// The time range to read from a copy with this resolution. A rate needs whole windows.
     fn reach(self, times: TimeRange, resolution_ms: i64) -> TimeRange {
         if self != ReadPurpose::Rate || resolution_ms == 0 {
             return times;
@@ -45,49 +44,46 @@ impl ReadPurpose {
         let TimeRange { start_ms, end_ms } = times;
         TimeRange {
             start_ms: start_ms.saturating_sub(start_ms.rem_euclid(resolution_ms)),
-            // A range that ends at a round time has no share of the window that begins there.
+            // A range that ends on a window boundary needs nothing of the window that begins there.
             end_ms: counters::end_of_window(end_ms.saturating_sub(1), resolution_ms).max(end_ms),
         }
     }
 }
 
-/// The chunks of one block, sorted by time. They do not overlap.
+/// A series' downsampled chunks from one block, sorted by time. They do not overlap.
 pub struct Downsampled<'c> {
-    /// The time that each value stands for, in milliseconds.
+    /// The length of a window.
     pub resolution_ms: i64,
-    /// The chunks.
     pub chunks: Vec<ChunkView<'c>>,
 }
 
-/// The values of one copy, strictly ascending.
+/// The values of one copy of a series, strictly ascending by time. Variables call it a `source`.
 #[derive(Default)]
 struct DecodedCopy {
     resolution_ms: i64,
-    /// The server that scraped it; `None` for raw samples of several ones.
+    /// The index of the server that scraped it; `None` for raw samples of several servers.
     replica: Option<usize>,
     values: Columns,
     /// The time of each chunk's first value, and that of its first raw sample.
     firsts_ms: Vec<(i64, i64)>,
-    /// For [`Aggregate::Counter`]: the counter at each value. It may start again, and `values` do
-    /// not.
+    /// For [`Aggregate::Counter`]: the counter at each value. Unlike `values`, it can reset.
     counters: Vec<f64>,
     /// For [`Aggregate::Counter`]: the index of each chunk's first value.
     chunk_starts: Vec<usize>,
-    /// For [`Aggregate::Counter`]: the times in which downsampled chunks hide a reset. For
-    /// histograms, each lasts until its chunk ends.
+    /// For [`Aggregate::Counter`]: the time ranges in which downsampled chunks hide a reset. For
+    /// histograms, each range extends to the end of its chunk.
     with_resets: Vec<TimeRange>,
     /// For [`Aggregate::Counter`]: the ends of histogram chunks that may hide a reset which their
     /// means do not show, each with the mean count of its window.
     doubtful_ends: Vec<(i64, f64)>,
-    /// Times, each with the number of raw samples that it stands for. Aggregates leave out stale
-    /// markers and NaN, so these never count.
+    /// The number of raw samples behind each timestamp, not counting stale markers and NaN.
     counts: Vec<(i64, f64)>,
-    /// The ends of the windows that have a count, and whose histograms Thanos has lost.
+    /// The ends of the windows that have a count, but whose histograms Thanos has lost.
     lost_ms: Vec<i64>,
 }
 
-/// Appends the wanted samples of what the servers scraped. Begins with the last value that stands
-/// for a time after the start. A counter must be of one server.
+/// Appends the samples of a series that has downsampled copies, including a value up to one window
+/// before the start. For a counter, `replicas` must hold only one server.
 ///
 /// # Errors
 /// A chunk is damaged, or the query was canceled.
@@ -101,7 +97,7 @@ pub fn read_downsampled(
     read_with_runs(replicas, wanted, reading, &rates::Runs::default(), slot, columns)
 }
 
-/// The same, where a counter also shows the first and the last raw sample of each run.
+/// Like [`read_downsampled`], but a counter also keeps the first and last raw sample of each run.
 fn read_with_runs(
     replicas: &[Replica<'_>],
     wanted: &SampleSpec,
@@ -117,7 +113,7 @@ fn read_with_runs(
     for (number, replica) in replicas.iter().enumerate() {
         for copy in &replica.downsampled {
             let reach = reading.reach(wanted.times, copy.resolution_ms);
-            // Only an instant needs the chunk after the end.
+            // Only an instant selector needs the chunk after the end of the range.
             let mut chunks = copy.chunks.clone();
             chunks.retain(|chunk| shows_instants || chunk.min_ms <= reach.end_ms);
             let source =
@@ -131,7 +127,7 @@ fn read_with_runs(
     let window_ms = sources.iter().map(|source| source.resolution_ms).max().unwrap_or(0).max(1);
     let mut with_raw = (0..replicas.len()).filter(|number| !replicas[*number].raw.is_empty());
     if let Some(first) = with_raw.next() {
-        // The whole first window: whether it has raw samples must not depend on the start.
+        // Read the whole first window, so that the choice of its copy does not depend on the start.
         let times = TimeRange { start_ms: start_ms.saturating_sub(window_ms), end_ms };
         let mut raw = Columns::default();
         read_raw(replicas, &SampleSpec { times, ..*wanted }, slot, &mut raw)?;
@@ -143,7 +139,7 @@ fn read_with_runs(
         WindowChoice { sources: &sources, wanted: *wanted, reading, window_ms }.choose();
     columns.reserve_downsampled(shares.iter().map(|share| share.values.len()).sum());
     if shows_instants {
-        // A value is seen until the end of the next window.
+        // A value is visible until the end of the next window.
         let times = TimeRange { start_ms: start_ms.saturating_sub(2 * window_ms), end_ms };
         instants::append(&sources, &shares, times, columns);
     } else if aggregate == Aggregate::Counter {
@@ -155,7 +151,6 @@ fn read_with_runs(
     Ok(())
 }
 
-/// Appends the values that stand for the wanted time.
 fn append(
     sources: &[DecodedCopy],
     shares: Vec<WindowShare>,
@@ -170,7 +165,7 @@ fn append(
 }
 
 impl DecodedCopy {
-    /// Those of some values that stand for a part of these times.
+    /// Narrows `values` to the indexes in `times`, or at most one window before its start.
     fn standing_in(&self, values: Range<usize>, times: TimeRange) -> Range<usize> {
         let all = &self.values.timestamps[values.clone()];
         let end = all.partition_point(|time_ms| *time_ms <= times.end_ms);
@@ -178,14 +173,14 @@ impl DecodedCopy {
         values.start + all[..end].partition_point(is_early)..values.start + end
     }
 
-    /// A window counts from its start, and an instant sees it until the end of the next one.
+    /// A lost window affects results from its own start until the end of the next window.
     fn has_loss_near(&self, times: TimeRange) -> bool {
         let start_ms = times.start_ms.saturating_sub(2 * self.resolution_ms);
         let near = start_ms..=times.end_ms.saturating_add(self.resolution_ms);
         self.lost_ms.iter().any(|time_ms| near.contains(time_ms))
     }
 
-    /// Notes the windows that a part of a chunk lacks.
+    /// Records the windows that have a count but are missing from `part`, an aggregate of a chunk.
     fn note_losses(&mut self, counts: &Columns, part: &Columns) {
         if part.len() < counts.len() {
             let is_lost = |time_ms: &&i64| part.timestamps.binary_search(time_ms).is_err();
@@ -193,7 +188,6 @@ impl DecodedCopy {
         }
     }
 
-    /// The number of raw samples in a window.
     fn count_in(&self, window: i64, window_ms: i64) -> u64 {
         let start_ms = window.saturating_mul(window_ms);
         let later = &self.counts[self.counts.partition_point(|it| it.0 < start_ms)..];
@@ -201,7 +195,7 @@ impl DecodedCopy {
         within.map(|it| it.1).sum::<f64>() as u64
     }
 
-    /// The earliest time that a raw sample of a value may have.
+    /// The earliest possible time of a raw sample behind value `at`.
     fn first_ms(&self, at: usize) -> i64 {
         let time_ms = self.values.timestamps[at];
         let into_window_ms = time_ms.checked_rem_euclid(self.values.resolution_ms(at));
@@ -211,7 +205,7 @@ impl DecodedCopy {
         }
     }
 
-    /// The last value in the window of a time.
+    /// The index of the last value in the window that contains `time_ms`.
     fn last_of_window(&self, time_ms: i64, window_ms: i64) -> Option<usize> {
         let times = &self.values.timestamps;
         let end_ms = counters::end_of_window(time_ms, window_ms);
@@ -267,7 +261,6 @@ impl DecodedCopy {
         Ok(source)
     }
 
-    /// Whether a value comes after all others.
     fn is_next(&self, time_ms: i64) -> bool {
         self.values.timestamps.last().is_none_or(|last| *last < time_ms)
     }
@@ -289,7 +282,6 @@ impl DecodedCopy {
         }
     }
 
-    /// Adds the counter of a chunk.
     fn add_counter_windows(
         &mut self,
         parts: &Aggregates<'_>,
@@ -297,7 +289,7 @@ impl DecodedCopy {
     ) -> Result<(), ReadError> {
         let counter = whole(parts.counter, "counter")?;
         self.add_counter(&counter);
-        // Only our chunks of histograms have a first raw sample, and none of them has a reset.
+        // Check only histograms from Thanos. Our chunks have a first raw sample and no reset.
         if counter.histograms.get(0).is_none() || counter.len() > counts.len() {
             return Ok(());
         }
@@ -308,7 +300,6 @@ impl DecodedCopy {
         Ok(())
     }
 
-    /// Adds one value for each window of a chunk.
     fn add_windows(
         &mut self,
         parts: &Aggregates<'_>,
@@ -340,7 +331,7 @@ impl DecodedCopy {
             if !self.is_next(*time_ms) {
                 continue;
             }
-            // A histogram of Thanos has no first raw sample, so its counter begins with a window.
+            // For a Thanos histogram, `first_ms` is the time of a window, not of a raw sample.
             if at == 0
                 && let Some(first_ms) = parts.first_ms()
                 && (first_ms < *time_ms || first_ms == *time_ms && count <= 1.0)
@@ -371,7 +362,7 @@ impl DecodedCopy {
     }
 }
 
-/// All samples of a chunk that must be there.
+/// Decodes a whole chunk. If the chunk is missing, the error reports the aggregate `name`.
 fn whole(chunk: Option<ChunkView<'_>>, name: &'static str) -> Result<Columns, ChunkError> {
     let mut samples = Columns::default();
     decode(chunk.ok_or(ChunkError::Aggregate(name))?, TimeRange::ALWAYS, &mut samples)?;

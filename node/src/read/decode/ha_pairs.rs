@@ -1,10 +1,10 @@
-//! Follows one server of an HA pair, and changes to the other if the first has a gap.
+//! Deduplicates an HA pair: follows one server, and switches to the other at a gap.
 //!
 //! Two Prometheus servers scrape the same targets at different moments. A mix of their samples
-//! would be a series that no target ever showed. So the answer follows one server until it misses
-//! a scrape that the other one has. Across that change, samples are no further apart than a scrape
-//! interval. [`ends`] decides which stale markers count. Functions such as `rate` choose a server
-//! for each of their [`ranges`].
+//! would be a series that no target ever showed. So the result follows one server until it misses a
+//! scrape that the other one has. Across that switch, samples are no further apart than a scrape
+//! interval. [`ends`] decides which stale markers count. For functions such as `rate`, [`ranges`]
+//! chooses a server at each step.
 
 mod counters;
 pub mod ends;
@@ -20,14 +20,13 @@ use super::shortcuts::{regular_length, run_length_max};
 use crate::read::context::TimeRange;
 use counters::PairCounter;
 
-/// The scrape interval if each server has one sample.
+/// The assumed scrape interval if neither server has a neighboring value to measure it by.
 const UNKNOWN_INTERVAL_MS: i64 = 5_000;
-/// Prometheus' default scrape interval, for a series that shows none.
+/// Prometheus' default scrape interval, assumed if the samples do not reveal the real one.
 const DEFAULT_INTERVAL_MS: i64 = 60_000;
 /// Prometheus' default lookback: a series without a sample for so long has a gap in any graph.
 pub const LOOKBACK_MS: i64 = 300_000;
 
-/// The samples of one of the two servers, and a position in them.
 #[derive(Clone, Copy)]
 struct ServerCursor<'c> {
     samples: &'c Columns,
@@ -51,17 +50,15 @@ impl ServerCursor<'_> {
         self.samples.values.get(self.at).is_some_and(|value| is_stale(*value))
     }
 
-    /// The time of the sample, unless it is a stale marker.
     fn value_ms(self) -> Option<i64> {
         self.time_ms().filter(|_| !self.is_stale())
     }
 
-    /// The float, or the count of the histogram.
+    /// The float value, or the observation count of a histogram.
     fn number(self) -> f64 {
         self.samples.histograms.get(self.at).map_or(self.samples.values[self.at], |it| it.count)
     }
 
-    /// Moves on to the first sample after a time.
     fn after(self, time_ms: i64) -> Self {
         let is_passed = |time: &i64| *time <= time_ms;
         let rest = &self.samples.timestamps[self.at..];
@@ -72,14 +69,14 @@ impl ServerCursor<'_> {
         ServerCursor { at: self.at + passed, ..self }
     }
 
-    /// The scrape interval around this sample: the smaller distance, as the other may be a gap.
+    /// The distance to the nearer neighbor of this sample. The longer distance may be a gap.
     fn scrape_interval_ms(self) -> Option<i64> {
         let times = &self.samples.timestamps;
         let near = times.get(self.at.saturating_sub(1)..times.len().min(self.at + 2))?;
         near.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).min()
     }
 
-    /// The same after [`with_ends`], whose markers may be at the times of another server.
+    /// Like `scrape_interval_ms`, but ignores stale markers, which [`with_ends`] may have moved.
     fn interval_ms(self) -> Option<i64> {
         let time_ms = self.value_ms()?;
         let before = self.previous().and_then(ServerCursor::value_ms);
@@ -95,12 +92,12 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &SampleSpec, column
     let mut own = ServerCursor { samples: first, at: 0 };
     let mut other = ServerCursor { samples: second, at: 0 };
     let mut counter = (wanted.aggregate == Aggregate::Counter).then(PairCounter::default);
-    // While no server is followed, as after a stale marker, the earliest sample decides.
+    // While no server is followed, as after a stale marker, use the one with the earliest sample.
     let mut is_followed = covers_start(own, other, wanted);
     if !is_followed && is_before(other, own) {
         std::mem::swap(&mut own, &mut other);
     }
-    // A change of server leaves uneven distances, which shorten the extrapolation of a rate.
+    // Prefer a server without gaps: the uneven distances at a switch distort a rate.
     if counter.is_some()
         && let Some(whole) = first_with_whole_range([own.samples, other.samples], wanted.times)
     {
@@ -124,7 +121,7 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &SampleSpec, column
             other = own;
             own = successor;
         } else if is_followed {
-            // Much can cut a run short, so a search goes little further than the last run.
+            // Runs often end early, so limit the search to a multiple of the last run's length.
             let most = run_length_max().min(8 * length + 1);
             length = match own.samples.resolution_ms(own.at) {
                 0 => regular_run(own, other, most),
@@ -139,7 +136,7 @@ pub fn follow_one(first: &Columns, second: &Columns, wanted: &SampleSpec, column
     }
 }
 
-/// The first of the servers that has a raw value for each scrape of these times.
+/// The first server that has a raw value for every scrape in `times`.
 fn first_with_whole_range(servers: [&Columns; 2], times: TimeRange) -> Option<&Columns> {
     let interval_ms = servers.into_iter().flat_map(distances_ms).fold(LOOKBACK_MS, i64::min);
     servers.into_iter().find(|own| {
@@ -152,8 +149,8 @@ fn first_with_whole_range(servers: [&Columns; 2], times: TimeRange) -> Option<&C
     })
 }
 
-/// How many raw samples from `own` on are followed by a value in time, and so have no
-/// [`successor`]. `other` is the other server's first sample after the one before `own`.
+/// Counts the raw samples from `own` on whose next value is on time, so that [`successor`] would
+/// not switch. `other` is the other server's first sample after the predecessor of `own`.
 fn regular_run(own: ServerCursor<'_>, other: ServerCursor<'_>, most: usize) -> usize {
     let Some(interval_ms) = own.interval_ms() else { return 0 };
     // No interval in the run is shorter than this, so no distance in it is a gap.
@@ -163,7 +160,7 @@ fn regular_run(own: ServerCursor<'_>, other: ServerCursor<'_>, most: usize) -> u
     if !own.samples.resolutions_ms.is_empty() {
         length = (0..length).take_while(|at| own.samples.resolution_ms(own.at + at) == 0).count();
     }
-    // Each sample also takes the interval around the other server's next one.
+    // `successor` also uses the other server's interval, so end the run where that gets shorter.
     let times = &own.samples.timestamps[own.at..][..length];
     let theirs = &other.samples.timestamps;
     let Some(last_ms) = times.last().filter(|_| other.at < theirs.len()) else { return length };
@@ -179,9 +176,9 @@ fn distances_ms(samples: &Columns) -> impl Iterator<Item = i64> + Clone {
     samples.timestamps.array_windows().map(|[a, b]| b.saturating_sub(*a))
 }
 
-/// Whether the first server has missed no scrape since the start of the read, and so is followed.
-/// Which server has the earliest sample changes with that start, so successive instant queries
-/// would alternate between them. That does not matter for a rate, which needs every early sample.
+/// Whether `first` missed no scrape at the start of the read, so that the result can begin with it.
+/// Beginning with the earliest sample instead would make successive instant queries alternate
+/// between the servers. Always `false` for counters, because a rate needs every early sample.
 fn covers_start(first: ServerCursor<'_>, second: ServerCursor<'_>, wanted: &SampleSpec) -> bool {
     let interval_ms = first.interval_ms().into_iter().chain(second.interval_ms()).min();
     let (Some(time_ms), Some(interval_ms)) = (first.time_ms(), interval_ms) else { return false };
@@ -195,8 +192,8 @@ fn is_before(one: ServerCursor<'_>, other: ServerCursor<'_>) -> bool {
     one.time_ms().is_some_and(|one_ms| other.time_ms().is_none_or(|other_ms| one_ms < other_ms))
 }
 
-/// The sample of the other server that comes after `own`, if the followed server has a gap there.
-/// `other` is the first sample of the other server after `own`.
+/// If the followed server has a gap after `own`, returns the other server's sample to switch to.
+/// `other` is the other server's first sample after `own`.
 fn successor<'c>(
     own: ServerCursor<'_>,
     other: ServerCursor<'c>,
@@ -205,8 +202,8 @@ fn successor<'c>(
     let time_ms = own.time_ms()?;
     let other_ms = other.time_ms()?;
     let next_ms = own.next().time_ms().unwrap_or(i64::MAX);
-    // A downsampled value is seen until the end of the next window. Any window without one is a
-    // gap, however soon after it the server is back.
+    // A downsampled value is visible until the end of the next window. So a window without a value
+    // is a gap, even if the server returns right after it.
     let resolution_ms = own.samples.resolution_ms(own.at);
     if let Some(window) = time_ms.checked_div_euclid(resolution_ms) {
         let has_gap = next_ms >= window.saturating_add(2).saturating_mul(resolution_ms);
@@ -227,8 +224,8 @@ fn successor<'c>(
     let jitter_ms = interval_ms / 1000;
     let instead = other.after(due_ms.saturating_sub(jitter_ms + 1));
     let Some(instead_ms) = instead.time_ms() else {
-        // The scrape that the followed server missed may lie behind the end of the read. One more
-        // sample would change a count, so take it only where a point depends on it.
+        // The other server's next scrape may lie after the end of the read. An extra sample would
+        // change a count, so switch only if a rate or the lookback needs that sample.
         let end_ms = wanted.times.end_ms;
         let is_needed =
             wanted.aggregate == Aggregate::Counter || end_ms.saturating_sub(time_ms) >= LOOKBACK_MS;
@@ -236,19 +233,19 @@ fn successor<'c>(
         return (is_needed && is_only_late && other_ms < next_ms).then_some(other);
     };
     if instead_ms >= next_ms {
-        // The series ends unless the other server goes on, which has its latest value.
+        // No switch is needed, unless the series ends here and the other server has a later value.
         return (instead.is_stale() && other_ms < next_ms).then_some(other);
     }
-    // The sample before it keeps the distances within an interval, unless both servers have a gap.
+    // Switch a sample early to keep distances within an interval, unless both servers have a gap.
     let is_bridge = instead_ms > due_ms.saturating_add(jitter_ms)
         && instead_ms.saturating_sub(other_ms) <= interval_ms.saturating_add(interval_ms / 2);
-    // A rate needs two samples in its range, and one more does not change it.
+    // A counter can always switch early: a rate needs two samples, and an extra one does no harm.
     let is_bridge = is_bridge
         || wanted.aggregate == Aggregate::Counter && instead_ms > due_ms.saturating_add(jitter_ms);
     Some(if is_bridge { other } else { instead })
 }
 
-/// Whether the first server has missed no scrape, so that it is followed throughout.
+/// Whether the first server missed no scrape, so that the other servers need not be decoded.
 pub fn has_every_scrape(first: &Columns, wanted: &SampleSpec) -> bool {
     let start = ServerCursor { samples: first, at: 0 };
     let distances = distances_ms(first);
@@ -266,7 +263,7 @@ pub fn has_every_scrape(first: &Columns, wanted: &SampleSpec) -> bool {
 pub fn with_ends(samples: &Columns, ends_ms: &[i64], times: TimeRange) -> Columns {
     let TimeRange { start_ms, end_ms } = times;
     let all = &samples.timestamps;
-    // A downsampled value may stand for a time after its own.
+    // A downsampled value before the range may still be visible in it, so keep them all.
     let mut rest = match samples.resolutions_ms.is_empty() {
         true => all.partition_point(|ms| *ms < start_ms)..all.partition_point(|ms| *ms <= end_ms),
         false => 0..all.len(),

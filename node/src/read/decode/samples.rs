@@ -1,4 +1,4 @@
-//! Decodes chunks into columns and counts copies of a sample once.
+//! Decodes chunks into columns and deduplicates the copies of each sample.
 
 mod interleaved;
 
@@ -21,16 +21,16 @@ use super::ha_pairs::ends::{Copies, PairFamily, SERVERS_MAX};
 use super::ha_pairs::{follow_one, has_every_scrape, with_ends};
 use crate::read::context::{Notice, QuerySlot, ReadError, TimeRange};
 
-/// Room that is made ahead of decoding, before any budget counts it.
+/// Limits preallocation, which happens before the memory budget counts the samples.
 pub(crate) const RESERVED_SAMPLES_MAX: usize = 16 << 10;
 
-/// Appends the samples of one series within a time range, in strictly ascending order of time. The
-/// chunks are sorted by their first timestamp and may overlap. If copies of a sample differ,
-/// [`cmp_copies`] decides. As in Prometheus, a histogram that follows its predecessor in a chunk
-/// says that it is no reset.
+/// Appends the samples of one series within `times`, in strictly ascending order of time. `chunks`
+/// must be sorted by first timestamp and may overlap. If copies of a sample differ, [`cmp_copies`]
+/// picks one. As in Prometheus, a histogram that directly follows its predecessor in a chunk gets
+/// the hint `NotReset`.
 ///
 /// # Errors
-/// A chunk is damaged, the query was canceled, or it may not hold so many samples.
+/// A chunk is damaged, the query was canceled, or the samples exceed its memory budget.
 pub fn read_copies<'c>(
     chunks: impl Iterator<Item = ChunkView<'c>>,
     times: TimeRange,
@@ -44,7 +44,7 @@ pub fn read_copies<'c>(
         let before = columns.len();
         decode(chunk, times, columns)?;
         if !columns.histograms.is_empty() {
-            // Another chunk's sample may lie between the first one and its predecessor.
+            // A chunk's first sample gets no hint: another chunk may have a sample just before it.
             let follows = before == base && chunk.min_ms < start_ms;
             let first = before + usize::from(!follows);
             change_hints(columns, first..columns.len(), Hint::Unknown, Hint::NotReset);
@@ -66,8 +66,8 @@ pub fn read_copies<'c>(
     Ok(())
 }
 
-/// [`read_copies`] for a query. A counter does not fall by rounding, nor because two senders
-/// write it; see [`leveled`] and [`interleaved`].
+/// Calls [`read_copies`], then removes false counter resets that come from rounding ([`leveled`])
+/// or from two senders that write the same series ([`interleaved`]).
 pub(crate) fn read_wanted<'c>(
     chunks: impl Iterator<Item = ChunkView<'c>>,
     wanted: &SampleSpec,
@@ -86,11 +86,11 @@ pub(crate) fn read_wanted<'c>(
     Ok(())
 }
 
-/// Returns whether the counter may still fall.
+/// Levels out decreases that are only rounding errors. Returns `false` if there was no decrease.
 fn level(counter: &mut [f64]) -> bool {
-    // A series that has ended has a stale marker there.
+    // Skip the stale marker at the end of a series, which would fail the check below.
     let numbers = counter.len() - usize::from(counter.last().is_some_and(|last| last.is_nan()));
-    // Without an early end the loop is vectorised.
+    // Unlike `all`, `fold` has no early exit, so the loop is vectorized.
     if counter[..numbers].array_windows().fold(true, |all, [a, b]| all & (a <= b)) {
         return false;
     }
@@ -102,14 +102,13 @@ fn level(counter: &mut [f64]) -> bool {
     true
 }
 
-/// Whether any value is a stale marker.
 pub(crate) fn has_marker(values: &[f64]) -> bool {
     values.iter().fold(false, |any, value| any | value.is_nan())
         && values.iter().any(|value| is_stale(*value))
 }
 
 pub(crate) fn is_ascending(times: &[i64]) -> bool {
-    // Vectors can do this on each processor. Times that are not negative cannot overflow.
+    // This form vectorizes on every processor. Only negative times can make it overflow.
     let gaps = times.array_windows().map(|[a, b]| a | b | b.wrapping_sub(*a).wrapping_sub(1));
     gaps.fold(0, |all, gap| all | gap) >= 0 || times.is_sorted_by(|a, b| a < b)
 }
@@ -124,14 +123,13 @@ fn change_hints(columns: &mut Columns, range: Range<usize>, from: Hint, to: Hint
     }
 }
 
-/// For the histograms from `start` on, which get other neighbours than those in their chunks.
+/// Clears the `NotReset` hints from `start` on. They hold only for a histogram's original neighbor.
 pub(crate) fn forget_hints(columns: &mut Columns, start: usize) {
     if !columns.histograms.is_empty() {
         change_hints(columns, start..columns.len(), Hint::NotReset, Hint::Unknown);
     }
 }
 
-/// Appends the samples of a chunk within a time range.
 pub(crate) fn decode(
     chunk: ChunkView<'_>,
     times: TimeRange,
@@ -152,29 +150,25 @@ pub(crate) fn decode(
     Ok(())
 }
 
-/// What is read of a series.
+/// Which samples of a series to read.
 #[derive(Clone, Copy, Debug)]
 pub struct SampleSpec {
-    /// The time range.
     pub times: TimeRange,
-    /// What stands for the samples of a window where data is downsampled.
+    /// The aggregate that represents each window of downsampled data.
     pub aggregate: Aggregate,
-    /// The best resolution; see [`resolution_rank`].
-    ///
-    /// [`resolution_rank`]: storage::resolution_rank
+    /// The preferred resolution; see [`storage::resolution_rank`].
     pub resolution_max_ms: i64,
 }
 
-/// All copies of what one server scraped.
+/// All stored copies of a series from one Prometheus server (not from one granary node).
 #[derive(Default)]
 pub struct Replica<'c> {
     /// Raw chunks, sorted by their first timestamp. They may overlap.
     pub raw: Vec<ChunkView<'c>>,
-    /// Copies that are downsampled.
     pub downsampled: Vec<Downsampled<'c>>,
 }
 
-/// Appends the samples of one series that several servers scraped; see [`follow_one`].
+/// Appends the samples of one series, deduplicated across its servers; see [`follow_one`].
 ///
 /// # Errors
 /// A chunk is damaged, or the query was canceled.
@@ -189,14 +183,13 @@ pub fn read_replicas(
     if is_downsampled && reading == ReadPurpose::Rate {
         return read_for_rate(replicas, wanted, slot, columns);
     }
-    // A window has a value also where its server was down for most of it, so it shows no gap.
+    // A window has a value even if its server was mostly down, so `follow_one` would see no gap.
     if is_downsampled && wanted.aggregate != Aggregate::Counter {
         return read_downsampled(replicas, wanted, reading, slot, columns);
     }
     follow_replicas(replicas, wanted, slot, columns)
 }
 
-/// Appends only the raw samples.
 pub(crate) fn read_raw(
     replicas: &[Replica<'_>],
     wanted: &SampleSpec,
@@ -223,7 +216,7 @@ pub(crate) fn follow_replicas(
     follow_unsurveyed(&read_each(replicas, wanted, slot)?, wanted, slot, columns)
 }
 
-/// `replicaLabels[]` can make one series of thousands of replicas. This holds two at a time.
+/// Holds only two replicas in memory at a time, as `replicaLabels[]` can give a series thousands.
 fn follow_in_turn(
     replicas: &[Replica<'_>],
     wanted: &SampleSpec,
@@ -240,7 +233,7 @@ fn follow_in_turn(
     Ok(())
 }
 
-/// Judges the stale markers without the evidence of other series.
+/// Joins the servers' samples, and decides from this series alone which stale markers end it.
 fn follow_unsurveyed(
     samples: &[Columns],
     wanted: &SampleSpec,
@@ -254,7 +247,7 @@ fn follow_unsurveyed(
     follow_with_ends(samples, &copies.ends(&PairFamily::default(), i64::MIN), wanted, slot, columns)
 }
 
-/// [`read_replicas`] for raw samples without stale markers. Mostly the first server is enough.
+/// [`read_replicas`] for raw samples without stale markers. Usually decodes only the first server.
 pub(crate) fn read_steady(
     replicas: &[Replica<'_>],
     wanted: &SampleSpec,
@@ -274,7 +267,7 @@ pub(crate) fn read_steady(
     follow_all(&samples, wanted, slot, columns)
 }
 
-/// Appends a series that has stale markers only at `ends_ms`.
+/// Joins the servers' samples, and replaces their stale markers with markers at `ends_ms`.
 pub(crate) fn follow_with_ends(
     samples: &[Columns],
     ends_ms: &[i64],
@@ -283,7 +276,7 @@ pub(crate) fn follow_with_ends(
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
     slot.hold_decoded(samples.iter().map(|copy| copy.samples() + ends_ms.len()).sum())?;
-    // What follows the end shows whether a server has failed just before it.
+    // Keep later samples for now: they show whether a server missed a scrape just before the end.
     let times = TimeRange { end_ms: i64::MAX, ..wanted.times };
     let ended = samples.iter().map(|copy| with_ends(copy, ends_ms, times));
     let base = columns.len();
@@ -314,7 +307,6 @@ fn follow_all(
     Ok(())
 }
 
-/// The samples of each server.
 pub(crate) fn read_each(
     replicas: &[Replica<'_>],
     wanted: &SampleSpec,
@@ -323,7 +315,7 @@ pub(crate) fn read_each(
     let mut held = 0;
     let each = replicas.iter().map(|replica| {
         let samples = read_one(replica, wanted, slot)?;
-        // The memory for a decoded series has room for two servers.
+        // The budget for one decoded series already covers two servers.
         held += samples.samples();
         slot.hold_decoded(held / 2)?;
         Ok(samples)
@@ -368,8 +360,8 @@ fn read_replica(
     read_downsampled(std::slice::from_ref(replica), wanted, ReadPurpose::Range, slot, columns)
 }
 
-/// Sorts everything from `base` on by time. `choose` makes one value of those with equal
-/// timestamps, in order of appearance.
+/// Sorts the samples from `base` on by time. `choose` folds values with equal timestamps into one,
+/// in order of appearance.
 fn merge_tail(columns: &mut Columns, base: usize, choose: fn(f64, f64) -> f64) {
     let times = columns.timestamps.drain(base..);
     let mut samples: Vec<(i64, f64)> = times.zip(columns.values.drain(base..)).collect();
@@ -397,7 +389,7 @@ fn merge_mixed_tail(columns: &mut Columns, base: usize) {
     order.sort_by_key(|at| all.timestamps[*at]);
     let mut last: Option<usize> = None;
     for copies in order.chunk_by(|a, b| all.timestamps[*a] == all.timestamps[*b]) {
-        // Of equal copies the first: only it knows about a predecessor before the time range.
+        // Prefer the first of equal copies: only its hint covers a predecessor before the range.
         let best = copies.iter().rev().copied().max_by(|a, b| cmp_copies(&all, *a, *b));
         let best = best.expect("a group has a member");
         columns.append(&all, best..best + 1);
@@ -414,7 +406,7 @@ fn merge_mixed_tail(columns: &mut Columns, base: usize) {
     }
 }
 
-/// Which of two copies of a sample wins: the greater one. A histogram is greater than a float.
+/// Orders two copies of a sample; the greater one is kept. A histogram is greater than a float.
 fn cmp_copies(columns: &Columns, a: usize, b: usize) -> Ordering {
     match (columns.histograms.get(a), columns.histograms.get(b)) {
         (Some(a), Some(b)) => a.cmp_copies(b),

@@ -1,18 +1,18 @@
-//! Reads of HA pairs and of downsampled data copy whole runs of samples that need no decision. The
-//! loops that decide sample by sample give the same result alone, and tests compare the two.
+//! Fast paths for HA pairs and downsampled data, which copy runs of regular samples in bulk. The
+//! sample-by-sample loops give the same result without them, and tests compare the two.
 
 use std::ops::{Range, RangeInclusive};
 
 use query::Columns;
 
-/// Samples that are checked at once.
+/// The number of samples in one vectorized check.
 const BLOCK: usize = 32;
 
 #[cfg(test)]
 thread_local!(static ARE_OFF: std::cell::Cell<bool> = const { std::cell::Cell::new(false) });
 
-/// Most samples in one run. Without a limit, a long run of one copy would be searched again at each
-/// irregular sample of another.
+/// The maximum number of samples in a run. Without a limit, a long run in one copy would be scanned
+/// again at each irregular sample of another copy.
 #[inline]
 pub(crate) fn run_length_max() -> usize {
     #[cfg(test)]
@@ -22,8 +22,8 @@ pub(crate) fn run_length_max() -> usize {
     512
 }
 
-/// How many of some samples, from the first on, are finite and follow their predecessors at such a
-/// distance. The first one must have a predecessor.
+/// Counts the leading samples of `some` that are finite and whose distance from the previous sample
+/// is within `distances_ms`. `some.start` must be at least 1.
 pub(crate) fn regular_length(
     samples: &Columns,
     some: Range<usize>,
@@ -32,7 +32,7 @@ pub(crate) fn regular_length(
     let Range { start, end } = some;
     let end = end.min(samples.len()).clamp(start, start + run_length_max());
     let (least_ms, most_ms) = distances_ms.into_inner();
-    // Only a sample that is not regular sets the sign. Vectors can do that on each processor.
+    // Only an irregular sample sets the sign bit. This form vectorizes on every processor.
     let signs = |from: usize, until: usize| {
         let times = samples.timestamps[from - 1..until].array_windows();
         times.zip(&samples.values[from..until]).map(move |([a, b], value)| {

@@ -1,5 +1,5 @@
-//! Compares the series of HA pairs before they are read: when one of them ends can depend on the
-//! others. [`crate::read::decode::ha_pairs::ends`] has the rule.
+//! Surveys the series of HA pairs before they are read, because the end of one series can depend on
+//! the others. [`crate::read::decode::ha_pairs::ends`] has the rules.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -19,32 +19,31 @@ use crate::read::decode::samples::{
     SampleSpec, decode, follow_with_ends, has_marker, read_each, read_steady,
 };
 
-/// Together with the tenant, these labels name a target.
+/// Together with the tenant, these labels identify a target.
 const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
-/// The labels by which further evidence is selected.
+/// The labels that select the extra reads of `up` and of successors.
 pub const SELECTING_LABELS: [&str; 3] = [METRIC_NAME, "instance", "job"];
-/// With more values of one of them, a selection does without that label.
+/// If one of these labels has more values than this, the extra reads do not match on it.
 pub const SELECTING_VALUES_MAX: usize = 128;
 const ENTRY_BYTES: usize = 48;
 const FAMILY_BYTES: usize = 640;
 
-/// The read that is surveyed.
 #[derive(Clone, Copy)]
 pub struct SurveyExtent {
     pub times: TimeRange,
     pub latest_only: bool,
-    /// Whether other pieces of the query may have the successors of its series.
+    /// Whether the read is one piece of a split query, so that other pieces may have successors.
     pub is_piece: bool,
 }
 
-/// Hashes of labels, as reads do not share a dictionary.
+/// Identifies a target and metric by label hashes, because the extra reads have other dictionaries.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct FamilyId {
     target: u64,
     metric: u64,
 }
 
-/// What the series of a read show about each other.
+/// The evidence from all series of a read about when each of them ends.
 pub struct PairSurvey {
     extent: SurveyExtent,
     /// The series that begin, or have a stale marker, by their index.
@@ -53,13 +52,13 @@ pub struct PairSurvey {
     newest_ms: i64,
     /// The times for which the read itself has too little evidence.
     pub disputed_times: Option<TimeRange>,
-    /// The values of [`SELECTING_LABELS`] in the series that this concerns.
+    /// The values of [`SELECTING_LABELS`] in the disputed series.
     pub disputed_values: [BTreeSet<String>; 3],
-    /// Their targets, until `up` is found for them.
+    /// The targets of the disputed series for which no `up` has been found yet.
     targets_without_up: BTreeSet<u64>,
 }
 
-/// What one changing series shows.
+/// The evidence from one series that begins or has a stale marker.
 struct Finding {
     index: usize,
     family: PairFamily,
@@ -67,19 +66,18 @@ struct Finding {
 }
 
 impl PairSurvey {
-    /// Whether the other series of the disputed metrics may tell more than `up` has.
+    /// Whether `up` is not enough, so that all series of the disputed metrics should be read.
     pub fn needs_siblings(&self) -> bool {
         self.extent.is_piece || !self.targets_without_up.is_empty()
     }
 
-    /// Adds the evidence of a wider read.
     pub fn add(&mut self, wider: PairSurvey) {
         for (id, more) in wider.families {
             self.families.entry(id).and_modify(|family| family.add(more));
         }
     }
 
-    /// Learns from the series `up` which scrapes have failed, or follow a restart.
+    /// Uses the `up` series to find out which scrapes failed or follow a restart.
     pub fn add_up(&mut self, up: &MergedSeries, names: &Interner) -> Result<(), ReadError> {
         for index in (0..up.len()).filter(|index| up.is_comparable(*index)) {
             let target = up.family_of(index, names).target;
@@ -127,7 +125,6 @@ fn widen(all: &mut Option<TimeRange>, more: TimeRange) {
 }
 
 impl MergedSeries {
-    /// Whether the series may be those of an HA pair.
     pub fn may_have_pairs(&self, extent: SurveyExtent) -> bool {
         // A small piece may happen to have the series of only one server.
         let is_chance = extent.is_piece && self.len() <= MERGED_AT_ONCE_MAX;
@@ -135,7 +132,7 @@ impl MergedSeries {
             && (is_chance || (0..self.len()).any(|index| self.has_several_servers(index)))
     }
 
-    /// Decodes all series to compare those that change.
+    /// Decodes the raw series, and collects evidence from each that begins or has a stale marker.
     ///
     /// # Errors
     /// A chunk is damaged, or the query was canceled or lacks memory.
@@ -167,7 +164,7 @@ impl MergedSeries {
         Ok(survey)
     }
 
-    /// The findings come with the memory that they take.
+    /// Surveys a range of series. The returned budget accounts for the memory of the findings.
     fn find(
         &self,
         series: Range<usize>,
@@ -202,7 +199,7 @@ impl MergedSeries {
         Ok((found, budget))
     }
 
-    /// Whether a series is there from the start, and has no stale marker. Most are.
+    /// Whether a series exists from the start of `times` and has no stale marker, as most do.
     fn is_steady(
         &self,
         index: usize,
@@ -216,7 +213,7 @@ impl MergedSeries {
             return Ok(false);
         }
         let mut is_old = false;
-        // A marker is mostly in the last chunk.
+        // Go backwards, because a stale marker is usually in the last chunk.
         for chunk in self.replicas(index).into_iter().flat_map(|it| it.raw.into_iter().rev()) {
             buffer.clear();
             decode(chunk, with_lookahead(times), buffer)?;
@@ -230,12 +227,11 @@ impl MergedSeries {
         Ok(is_old)
     }
 
-    /// Whether a series may end at other times than its chunks say.
+    /// Whether the survey may end the series at other times than its stored stale markers do.
     pub fn is_changing(&self, index: usize) -> bool {
         self.survey.as_ref().is_some_and(|survey| survey.changing.contains_key(&index))
     }
 
-    /// Appends the samples of a series that the survey has covered.
     pub(super) fn read_surveyed(
         &self,
         survey: &PairSurvey,
@@ -271,7 +267,7 @@ impl MergedSeries {
         read_each(&self.replicas(index), &wanted, &self.slot)
     }
 
-    /// In the order of [`MergedSeries::replicas`].
+    /// The server IDs of a series, in the order of [`MergedSeries::replicas`].
     fn servers_of(&self, index: usize) -> Vec<u64> {
         let each = self.copies(index).map(|copy| self.servers[copy.dropped as usize]);
         let mut servers = Vec::from_iter(each);
@@ -293,7 +289,7 @@ impl MergedSeries {
     }
 }
 
-/// The chunks of a read in the past mostly have each server's next sample too.
+/// Extends `times` to include each server's next sample, which the fetched chunks often contain.
 fn with_lookahead(times: TimeRange) -> TimeRange {
     TimeRange { end_ms: times.end_ms.saturating_add(LOOKBACK_MS), ..times }
 }

@@ -1,5 +1,5 @@
-//! Computes the labels of the answer from those of the sources. [`Placing::place`] works on numbers
-//! only and needs no lock, so several threads can share the work.
+//! Computes each series' labels in the result: drops replica labels, and adds tenant and external
+//! labels. [`Placing::place`] uses only interned IDs and no lock, so threads can share the work.
 
 use std::hash::{BuildHasher, Hasher};
 use std::ops::Range;
@@ -11,37 +11,36 @@ use storage::PackedSeries;
 use crate::read::context::LabelRules;
 use crate::read::context::label_rules::EXPORTED;
 
-/// Most series in one item of work.
+/// The maximum number of series in one work item.
 pub(super) const ITEM_SERIES: usize = 1024;
 
-/// What the answer makes of a label pair of a source.
+/// How a source's label pair appears in the result.
 #[derive(Clone, Copy)]
 struct Translated {
     pair: PairId,
     role: LabelRole,
-    /// How many of the added labels have a name before its own.
+    /// How many of the added labels sort before this one.
     added_before: u32,
 }
 
 #[derive(Clone, Copy)]
 enum LabelRole {
     Kept,
-    /// It has the name of an external label, and stays in its place.
+    /// The label has the name of an external label, and replaces that label.
     Overriding,
-    /// It has the name of the tenant label.
+    /// The sender set a label with the name of the tenant label; see [`export`].
     SentTenant,
     Dropped,
 }
 
-/// All series, cut into items of work.
+/// All series, split into work items.
 pub(super) struct Placing<'p> {
     parts: &'p [PackedSeries],
-    /// The pairs of each part, by their numbers there.
+    /// The label pairs of each part, indexed by their numbers in that part.
     translated: Vec<Vec<Translated>>,
     items: Vec<PlacingItem>,
 }
 
-/// Some series of one group.
 struct PlacingItem {
     part: usize,
     group: usize,
@@ -50,7 +49,7 @@ struct PlacingItem {
     series: Range<usize>,
 }
 
-/// The labels that the answer shows for some series of one group.
+/// The result's labels for the series of one work item.
 pub(super) struct PlacedLabels {
     pub part: u32,
     pub group: u32,
@@ -60,7 +59,7 @@ pub(super) struct PlacedLabels {
     pub pairs: Vec<PairId>,
     /// For each series the end of its labels in `pairs`, and their hash.
     pub series: Vec<(usize, u64)>,
-    /// The labels that were dropped, each with its series, counted from `first`.
+    /// The dropped labels, each with the offset of its series from `first`.
     pub dropped: Vec<(usize, PairId)>,
     /// The series that were sent with a tenant label, and that label. See [`export`].
     pub sent_tenants: Vec<(usize, PairId)>,
@@ -121,7 +120,7 @@ impl<'p> Placing<'p> {
 }
 
 impl PlacedLabels {
-    /// Adds the labels of a series. The `added` ones go where their names belong.
+    /// Appends the labels of one series, merged with the `added` labels in order of name.
     fn add(&mut self, numbers: &[u32], translated: &[Translated], added: &[PairId]) {
         proto::throttle::point();
         let start = self.pairs.len();
@@ -188,9 +187,9 @@ fn translate(
     translated
 }
 
-/// Adds a sent tenant label to its series, under the first name with [`EXPORTED`] that is free.
-/// Prometheus does the same with a scraped label that its target has, too. The name depends on the
-/// series, so this needs the dictionary.
+/// Renames a tenant label that the sender set, by prefixing [`EXPORTED`] until the name is free.
+/// Prometheus does the same with a scraped label that conflicts with a target label. The name
+/// depends on the series, so this needs the dictionary.
 pub(super) fn export(
     sent: PairId,
     shown: &mut Vec<PairId>,

@@ -1,6 +1,6 @@
 //! Finds series in which the merge has treated two shards of a Prometheus as an HA pair.
 //!
-//! Splitting them would be a guess: shards that record a rule each have a part of its result, but
+//! Separating them would be a guess: shards that record a rule each have a part of its result, but
 //! shards that scrape the same target have copies. So the reader gets a warning. See ADR 0048.
 
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ struct ShardServer<'m> {
 
 impl<'m> ShardServer<'m> {
     fn of(label: &'m str, value: &'m str) -> Option<ShardServer<'m>> {
-        // The nodes of a Receive have copies, whatever their names are.
+        // Thanos Receive nodes hold copies, even if their names look like those of shards.
         (label != "receive_replica").then(|| ShardServer { shard: shard_of(value), label, value })
     }
 
@@ -46,7 +46,7 @@ struct ShardSpan<'m> {
 }
 
 impl ShardSpan<'_> {
-    /// Whether the series has only moved to a shard where it ends later.
+    /// Whether the series merely moved from this shard to `next`, where it ends later.
     fn hands_over_to(&self, next: &ShardSpan<'_>) -> bool {
         let overlap_ms = self.last.max_ms.saturating_sub(self.start_ms.max(next.start_ms));
         let is_long_over = next.last.max_ms.saturating_sub(self.last.max_ms) > HANDOVER_MS_MAX;
@@ -59,7 +59,7 @@ impl ShardSpan<'_> {
     }
 }
 
-/// Whether its last sample is a stale marker.
+/// Whether the chunk's last sample is a stale marker.
 fn is_ended(chunk: ChunkView<'_>) -> bool {
     if [ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM].contains(&chunk.encoding) {
         let samples = HistogramIter::new(chunk.encoding, chunk.data).into_iter().flatten();
@@ -72,12 +72,12 @@ fn is_ended(chunk: ChunkView<'_>) -> bool {
 }
 
 impl MergedSeries {
-    /// Names two shards that have the same series at the same time, if there are any.
+    /// Returns a notice if two shards have the same series at the same time.
     pub(super) fn merged_shards(&self, rules: &LabelRules) -> Option<Notice> {
         if self.further.is_empty() {
             return None;
         }
-        // For each part, by the numbers of its label pairs.
+        // For each part, maps the numbers of its replica label pairs to servers.
         let servers = Vec::from_iter(self.parts.iter().map(|part| {
             let pairs = (0u32..).zip(part.pairs().texts()).filter(|(_, it)| rules.is_replica(it.0));
             BTreeMap::from_iter(pairs.filter_map(|(number, (name, value))| {

@@ -12,7 +12,7 @@ use super::placing::hash_of;
 use crate::read::context::{LabelRules, Notice};
 
 impl Merger {
-    /// Names a label without which a series is there a second time.
+    /// Returns a notice if a series exists both with and without one of the suspect labels.
     pub(super) fn split_series(
         &self,
         parts: &[PackedSeries],
@@ -36,7 +36,7 @@ impl Merger {
                 suspects.contains(pair)
                     || self.has_sent_tenants && names.pair(*pair) == (&*exported, tenant.as_str())
             }));
-            // The new samples lack one of them, or all.
+            // The new samples may lack one of these labels, or all of them.
             let mut choices = own.chunks(1).chain((own.len() > 1).then_some(&own[..]));
             let lacking = choices.find(|lacking| {
                 rest.clear();
@@ -52,8 +52,8 @@ impl Merger {
     }
 }
 
-/// The external labels with a single value. One with several, such as `cluster`, tells senders
-/// apart, and a series without it may be their sum.
+/// The external labels with a single value. A label with several values, such as `cluster`,
+/// distinguishes senders, and a series without it may be their sum.
 fn suspect_labels(parts: &[PackedSeries], rules: &LabelRules, names: &mut Interner) -> Vec<PairId> {
     let groups = parts.iter().flat_map(PackedSeries::groups);
     let all = Vec::from_iter(BTreeSet::from_iter(groups.flat_map(PackedGroup::external_labels)));

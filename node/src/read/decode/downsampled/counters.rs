@@ -1,7 +1,7 @@
-//! Makes one counter of chunks and copies that each count from their own start.
+//! Joins chunks and copies, which each count from their own start, into one continuous counter.
 //!
-//! While a series goes on, each window has one value, at its end, wherever its chunks begin and
-//! end. Uneven distances would distort a rate.
+//! While a series continues, the result has one value at the end of each window, regardless of
+//! chunk boundaries. Uneven distances would distort a rate.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::read::decode::shortcuts::run_length_max;
 
 mod histograms;
 
-/// A copy has all of a window if it ends at most so many scrape intervals early.
+/// A copy reaches the end of a window if its last sample is at most this many intervals early.
 const EARLY_INTERVALS_MAX: f64 = 1.5;
-/// A shorter time between two chunks is no gap.
+/// Two chunks must be further apart than this to count as a gap.
 pub(super) const GAP_MS_MIN: i64 = 300_000;
 
-/// Appends the values that stand for these times. Returns why their increase may differ from that
-/// of the raw samples of all copies.
+/// Appends the counter's values for `times`. Returns notices if their increase may differ from the
+/// increase of the raw samples of all copies.
 pub(super) fn append(
     sources: &[DecodedCopy],
     shares: Vec<WindowShare>,
@@ -44,7 +44,7 @@ pub(super) fn append(
         let times = reading.reach(times, own.resolution_ms);
         let wanted = own.standing_in(values.clone(), times);
         if extent != ShareExtent::Window {
-            // Each of these values is shown at its own time.
+            // Fast path: these values keep their own timestamps.
             last_shown = Some((own, values.end - 1));
             columns.timestamps.extend_from_slice(&own.values.timestamps[wanted.clone()]);
             joint.extend(sources, source, wanted.clone(), &mut columns.values);
@@ -82,11 +82,11 @@ pub(super) fn append(
     conflict.into_iter().chain(total.may_overcount.then_some(Notice::FalseReset)).collect()
 }
 
-/// Whether a copy that was not chosen begins earlier or ends later, within the wanted time.
+/// Whether a copy that was not chosen begins earlier or ends later, within `times`.
 fn lacks_an_end(sources: &[DecodedCopy], shares: &[WindowShare], times: TimeRange) -> bool {
     let Some((first, last)) = shares.first().zip(shares.last()) else { return false };
     let begins = &sources[first.source];
-    // A histogram of Thanos has no first raw sample: its first window has a single value.
+    // Thanos stores no first raw sample for histograms, so the first window has a single value.
     let first_ms = match begins.values.histograms.get(first.values.start) {
         Some(_) if first.values.len() == 1 && first.count > 1 => {
             begins.first_ms(first.values.start)
@@ -100,18 +100,17 @@ fn lacks_an_end(sources: &[DecodedCopy], shares: &[WindowShare], times: TimeRang
     sources.iter().any(|it| it.has_sample_between(before) || it.has_sample_between(after))
 }
 
-/// Joins counters of different sources, whose sums of increases begin at different values.
+/// Joins the float counters of different copies, whose totals begin at different values.
 #[derive(Default)]
 struct Joint {
-    /// Source and index of the last value, and the value in the result.
+    /// The last value's copy, its index there, and its value in the result.
     last: Option<(usize, usize, f64)>,
-    /// What the result has more than the source.
+    /// The offset that is added to the values of the current copy.
     more: f64,
     is_inexact: bool,
 }
 
 impl Joint {
-    /// [`Joint::next`] for successive floats.
     fn extend(
         &mut self,
         all: &[DecodedCopy],
@@ -145,7 +144,7 @@ impl Joint {
         }
     }
 
-    /// The value in the result for a float of a source.
+    /// Converts float `at` of copy `source` to its value in the result.
     fn next(&mut self, sources: &[DecodedCopy], source: usize, at: usize) -> f64 {
         let own = &sources[source];
         let counter = own.counters[at];
@@ -173,7 +172,7 @@ impl Joint {
         value
     }
 
-    /// The increase from a value of one source to one of another, in a later window.
+    /// The increase from value `from` of one copy to value `to` of another, in a later window.
     fn increase(
         &mut self,
         all: &[DecodedCopy],
@@ -188,7 +187,7 @@ impl Joint {
         let [(from_ms, first), (to_ms, second)] = ends;
         let span = [from_ms, to_ms];
         let has_reset = leveled(first, second) < first;
-        // A counter that has not fallen may have been reset all the same, and have risen since.
+        // A counter that has not fallen may still have been reset, and have risen again since.
         self.is_inexact |=
             all.iter().any(|it| (has_reset || it.may_reset(span)) && it.runs_between(span))
                 || is_long(span) && all.iter().any(|it| it.has_sample_between(span))
@@ -210,7 +209,7 @@ fn not_below(total: f64, sum: f64, counter: f64) -> f64 {
     sum
 }
 
-/// The increase of a counter, which starts again at 0 if it fell.
+/// The increase between two values of a counter. A decrease counts as a reset to 0.
 pub(super) fn increase(from: f64, to: f64) -> f64 {
     let to = leveled(from, to);
     if to >= from { to - from } else { to }
@@ -225,7 +224,7 @@ pub(super) fn end_of_window(time_ms: i64, window_ms: i64) -> i64 {
 }
 
 impl DecodedCopy {
-    /// The time of a value in the result. `None` if a later value stands for its window.
+    /// The timestamp of value `at` in the result, or `None` if a later value represents its window.
     fn shown_ms(&self, at: usize, before: Option<(&DecodedCopy, usize)>) -> Option<i64> {
         let time_ms = self.values.timestamps[at];
         let window_ms = self.resolution_ms.max(1);
@@ -257,14 +256,14 @@ impl DecodedCopy {
         }
     }
 
-    /// Whether it has the ends of both the window of these values and the one before.
+    /// Whether this copy reaches the end of both the window of `values` and the previous window.
     pub(super) fn spans_window(&self, values: &Range<usize>, window_ms: i64) -> bool {
         let before_ms = self.values.timestamps[values.start].saturating_sub(window_ms);
         self.last_of_window(before_ms, window_ms).is_some_and(|at| self.ends_window(at, window_ms))
             && self.ends_window(values.end - 1, window_ms)
     }
 
-    /// Whether the counter of a value is the scraped one. Inside a chunk it goes on over resets.
+    /// Whether `counters[at]` is a scraped value. Values inside a chunk are adjusted for resets.
     fn is_scraped(&self, at: usize) -> bool {
         at + 1 == self.values.len() || self.may_follow_gap(at) || self.may_follow_gap(at + 1)
     }
@@ -280,7 +279,7 @@ impl DecodedCopy {
         (first..end).filter(|at| self.is_scraped(*at))
     }
 
-    /// Whether it surely has a raw sample after the first time and before the second.
+    /// Whether this copy certainly has a raw sample strictly between the two times.
     fn has_sample_between(&self, [from_ms, to_ms]: [i64; 2]) -> bool {
         let times = &self.values.timestamps;
         let later = times.partition_point(|time_ms| *time_ms <= from_ms)..times.len();
@@ -288,7 +287,7 @@ impl DecodedCopy {
         between.any(|at| self.is_scraped(at) || self.first_ms(at) > from_ms)
     }
 
-    /// Whether one of its windows goes on for at least two scrapes between these times.
+    /// Whether a window of this copy probably has more than two scrapes between the two times.
     fn runs_between(&self, [from_ms, to_ms]: [i64; 2]) -> bool {
         let times = &self.values.timestamps;
         let later = times.partition_point(|time_ms| *time_ms <= from_ms).max(1)..times.len();
@@ -301,12 +300,12 @@ impl DecodedCopy {
         })
     }
 
-    /// A chunk shows whether it has a reset, but not where.
+    /// Whether a chunk with a reset overlaps the two times. It does not record when the reset was.
     fn may_reset(&self, [from_ms, to_ms]: [i64; 2]) -> bool {
         self.with_resets.iter().any(|chunk| chunk.start_ms < to_ms && from_ms < chunk.end_ms)
     }
 
-    /// Whether a gap between two values has samples in another copy. It may hide a reset.
+    /// Whether a gap between values `a` and `b` has samples in another copy, and may hide a reset.
     fn skips_samples(&self, [a, b]: [usize; 2], all: &[DecodedCopy]) -> bool {
         (a.min(b)..a.max(b)).any(|at| {
             let gap = [at, at + 1].map(|at| self.values.timestamps[at]);
@@ -314,17 +313,17 @@ impl DecodedCopy {
         })
     }
 
-    /// Whether it has samples in a gap of another copy.
+    /// Whether this copy has samples in a gap of `other`.
     fn fills(&self, gap: [i64; 2], other: &DecodedCopy) -> bool {
         let window_ms = self.resolution_ms.max(other.resolution_ms).max(1);
         let counts =
             |of: &DecodedCopy| gap.map(|ms| of.count_in(ms.div_euclid(window_ms), window_ms));
-        // Chunks of Thanos go on over the gaps of the raw samples that they were made of.
+        // Thanos' chunks span the gaps in their raw samples. Equal counts suggest the same samples.
         let is_made_of_it = other.resolution_ms == 0 && counts(self) == counts(other);
         self.has_sample_between(gap) || self.runs_between(gap) && !is_made_of_it
     }
 
-    /// The most exact way from this source to another, near two of their values.
+    /// Finds the most exact point to switch from this copy to `other`, near `from` and `to`.
     fn bridge(&self, from: usize, other: &DecodedCopy, to: usize) -> Bridge {
         let window_ms = self.resolution_ms.max(other.resolution_ms).max(1);
         let from_ms = self.values.timestamps[from];
@@ -350,7 +349,7 @@ impl DecodedCopy {
             .unwrap_or_else(|| self.bridge_of_counters(from, other, to))
     }
 
-    /// Between the scraped values that are closest in time.
+    /// Bridges the two copies at the scraped values that are closest in time.
     fn bridge_of_scraped(&self, other: &DecodedCopy, times: TimeRange) -> Option<Bridge> {
         let pairs = self.scraped(times).flat_map(|a| other.scraped(times).map(move |b| (a, b)));
         let (own, theirs) = pairs.min_by_key(|(own, theirs)| {
@@ -367,11 +366,11 @@ impl DecodedCopy {
         Bridge { own, theirs, increase }
     }
 
-    /// Adds up the increases of a counter.
+    /// Appends the counter samples of one chunk, and accumulates their increases in `values`.
     ///
-    /// In a downsampled chunk it never falls, but it begins again with each chunk. So the chunk has
-    /// the counter's last raw value, too, with the time of the last window: the next chunk begins
-    /// with a raw value, and tells by it whether the counter started again in between.
+    /// A downsampled counter never falls within a chunk, but each chunk begins with a raw value. So
+    /// a chunk also stores its last raw value, under the timestamp of its last window. Comparing
+    /// that value with the next chunk's first one reveals a reset between the chunks.
     pub(super) fn add_counter(&mut self, samples: &Columns) {
         let base = self.values.len();
         self.chunk_starts.push(base);
@@ -410,8 +409,8 @@ impl DecodedCopy {
         self.values.mark_all_downsampled(added.map(|_| 1.0), self.resolution_ms);
     }
 
-    /// Adds the floats after `last`, which has this total, while they do not fall. Returns their
-    /// number.
+    /// Adds the floats after index `last`, whose total is `total`, until one falls. Returns how
+    /// many.
     fn add_rising(&mut self, samples: &Columns, last: usize, mut total: f64) -> usize {
         let times = &samples.timestamps[last..];
         let values = &samples.values[last..];
@@ -428,7 +427,7 @@ impl DecodedCopy {
     }
 }
 
-/// A value of each of two sources, and the increase from the first to the second.
+/// The index of a value in each of two copies, and the increase from the first to the second.
 #[derive(Clone, Copy)]
 struct Bridge {
     own: usize,

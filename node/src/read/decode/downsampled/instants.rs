@@ -1,7 +1,7 @@
-//! Shows a downsampled series to a selector without a range for as long as it had raw samples.
+//! Makes a downsampled series visible to an instant selector for as long as it had raw samples.
 //!
-//! The engine sees a value from its own time until the next one is due. That alone would show a
-//! series a window too late, and for up to two windows after its end, beside its successors.
+//! The engine sees a value from its timestamp until the next value is due. By that rule alone, a
+//! series would appear a window too late, and overlap its successors for up to two windows.
 
 use std::ops::Range;
 
@@ -22,8 +22,8 @@ struct WindowRun {
 }
 
 impl WindowRun {
-    /// When the first scrape after the last sample was due. Downsampling has dropped the stale
-    /// marker of that time.
+    /// Estimates the time of the stale marker that downsampling dropped: one scrape interval after
+    /// the last sample.
     fn stale_ms(&self, last_ms: i64) -> Option<i64> {
         let interval_ms = last_ms.saturating_sub(self.first_ms) as f64 / (self.samples - 1.0);
         let is_scraped = (1.0..LOOKBACK_MS as f64).contains(&interval_ms);
@@ -31,8 +31,8 @@ impl WindowRun {
     }
 }
 
-/// Appends the values within `times`. Each run also gets a value at its start, and ends as raw
-/// samples do.
+/// Appends the values within `times`. Each run gets an extra value at its start, and ends like a
+/// raw series, with a stale marker or after the lookback.
 pub(super) fn append(
     sources: &[DecodedCopy],
     shares: &[WindowShare],
@@ -42,7 +42,7 @@ pub(super) fn append(
     let mut output = InstantWriter { base: out.len(), columns: out, times };
     let mut all = shares.iter().flat_map(|share| steps(&sources[share.source], share)).peekable();
     let mut open: Option<WindowRun> = None;
-    // Until then the engine sees the last raw sample.
+    // The engine sees the last raw sample until this time.
     let mut raw_until_ms = i64::MIN;
     while let Some((source, plain)) = all.next() {
         let values = &source.values;
@@ -83,8 +83,8 @@ pub(super) fn append(
     }
 }
 
-/// Divides a share into values that only continue a run, each time up to one that may begin or end
-/// a run. That value is the `end` of their range.
+/// Splits a share into ranges of values that only continue a run. The value at each range's `end`
+/// may begin or end a run, so the caller must check it.
 fn steps<'s>(
     source: &'s DecodedCopy,
     share: &WindowShare,
@@ -119,7 +119,6 @@ impl InstantWriter<'_> {
             && self.columns.timestamps[self.base..].last().is_none_or(|last| *last < time_ms)
     }
 
-    /// Appends values under their own times.
     fn append(&mut self, values: &Columns, some: Range<usize>) {
         let times = &values.timestamps[some.clone()];
         let end = times.partition_point(|time_ms| *time_ms <= self.times.end_ms);
@@ -127,7 +126,7 @@ impl InstantWriter<'_> {
         self.columns.append(values, some.start + first..some.start + end);
     }
 
-    /// Appends a value under another time. With a resolution of 0 only the lookback keeps it.
+    /// Appends value `at` at `time_ms`. With a resolution of 0, it expires like a raw sample.
     fn push(&mut self, values: &Columns, at: usize, time_ms: i64, resolution_ms: i64) {
         if !self.takes(time_ms) {
             return;

@@ -3,15 +3,15 @@
 use super::DecodedCopy;
 use super::windows::{ShareExtent, WindowShare};
 
-/// The first value of a source that was not taken yet.
+/// Points at the next unread value of a copy.
 pub(super) struct WindowCursor<'s> {
     pub(super) source: &'s DecodedCopy,
     pub(super) number: usize,
     window_ms: i64,
     pub(super) at: usize,
-    /// The window of that value; `None` behind the last one.
+    /// The window of the value `at`; `None` after the last value.
     pub(super) window: Option<i64>,
-    /// The first count that is not before that window.
+    /// The index of the first entry of `source.counts` in or after that window.
     counted: usize,
 }
 
@@ -29,20 +29,20 @@ impl<'s> WindowCursor<'s> {
         self.window = time_ms.map(|time_ms| time_ms.div_euclid(self.window_ms));
         let start_ms = self.start_ms(0);
         let counts = &self.source.counts;
-        // Mostly each value has one count.
+        // Fast path: each value usually has exactly one count.
         if counts.get(self.counted + values.saturating_sub(1)).is_some_and(|it| it.0 < start_ms) {
             self.counted += values;
         }
         self.counted += counts[self.counted..].iter().take_while(|it| it.0 < start_ms).count();
     }
 
-    /// The start of a window from the current one on.
+    /// The start of the window that is `later` windows after the current one.
     fn start_ms(&self, later: usize) -> i64 {
         let window = self.window.unwrap_or(i64::MAX).saturating_add(later as i64);
         window.saturating_mul(self.window_ms)
     }
 
-    /// Takes the values of so many windows. Only raw floats may be taken from several at once.
+    /// Consumes the values of the next `windows` windows. More than one requires raw floats.
     pub(super) fn take(&mut self, windows: usize) -> WindowShare {
         let end_ms = self.start_ms(windows);
         let later = &self.source.values.timestamps[self.at + 1..];
@@ -80,13 +80,12 @@ impl<'s> WindowCursor<'s> {
         regular.count()
     }
 
-    /// The raw samples of one of those windows.
+    /// The number of raw samples in the regular window at offset `later` from the current one.
     #[inline]
     pub(super) fn count(&self, later: usize) -> f64 {
         self.source.counts[self.counted + later].1
     }
 
-    /// The share of some of those windows.
     pub(super) fn regular_share(&self, later: std::ops::Range<usize>) -> WindowShare {
         WindowShare {
             window: self.window.unwrap_or_default() + later.start as i64,

@@ -16,7 +16,7 @@ use crate::read::decode::ha_pairs::follow_one;
 use crate::read::decode::ha_pairs::windows::SOUGHT_MAX;
 use crate::read::decode::samples::{Replica, SampleSpec, forget_hints};
 
-/// Appends the wanted values and their neighbours.
+/// Appends the values in the range, and the windows at its edges for interpolation.
 pub(crate) fn read_for_rate(
     replicas: &[Replica<'_>],
     wanted: &SampleSpec,
@@ -46,7 +46,7 @@ fn follow_counters(
     wanted: &SampleSpec,
     slot: &QuerySlot,
 ) -> Result<Columns, ReadError> {
-    // The servers are compared from before their last gap. Those chunks are mostly there anyway.
+    // Start early, to compare the servers before their last gap. The chunks are usually fetched.
     let copies = replicas.iter().flat_map(|replica| &replica.downsampled);
     let window_ms = copies.map(|copy| copy.resolution_ms).max().unwrap_or(0);
     let mut wider = *wanted;
@@ -71,9 +71,9 @@ fn follow_counters(
     Ok(followed)
 }
 
-/// Drops the values inside of windows that the other server has in full. A change of server is
-/// exact only at the end of a window, where both have a value. Of a window before `start_ms`, only
-/// that end matters.
+/// Drops the mid-window values of `own` where `other` has the whole window, because a switch of
+/// server is exact only at the end of a window. For a window before `start_ms`, `other` needs only
+/// the value at its end.
 fn without_partial_windows<'c>(
     own: &'c Columns,
     other: &Columns,
@@ -81,7 +81,7 @@ fn without_partial_windows<'c>(
 ) -> Cow<'c, Columns> {
     let mut kept = Columns::default();
     let mut from = 0;
-    // A division for each value would cost more than all else.
+    // Predict the next window's end: a division for each value would dominate this loop.
     let mut next_end = (0, 0);
     for (at, (&time_ms, &window_ms)) in own.timestamps.iter().zip(&own.resolutions_ms).enumerate() {
         let is_end = window_ms == 0 || next_end == (time_ms, window_ms);
@@ -103,7 +103,7 @@ fn without_partial_windows<'c>(
     Cow::Owned(kept)
 }
 
-/// Raw samples without a gap.
+/// A time range in which a series has raw samples without a gap.
 #[derive(Clone, Copy)]
 struct SampleRun {
     first_ms: i64,
@@ -118,7 +118,7 @@ impl SampleRun {
         SampleRun { first_ms, last_ms, open_until_ms: last_ms.saturating_add(gap_ms) }
     }
 
-    /// `None` if its samples are more than a window apart. They are then as good as raw ones.
+    /// Returns `None` if the chunk's samples are over a window apart, so that they count as raw.
     fn of(chunk: ChunkView<'_>, resolution_ms: i64) -> Result<Option<SampleRun>, ChunkError> {
         let ChunkView { min_ms, max_ms, .. } = chunk;
         if chunk.encoding != ENCODING_AGGREGATES {
@@ -127,11 +127,11 @@ impl SampleRun {
         let parts = Aggregates::of(chunk)?;
         let counts = whole(parts.count, "count")?.values;
         let samples: f64 = counts.iter().sum();
-        // A histogram of Thanos has no first raw sample.
+        // Thanos stores no first raw sample for histograms.
         let first_ms = parts.first_ms().filter(|ms| *ms < min_ms || counts.first() == Some(&1.0));
         let first_ms =
             first_ms.unwrap_or(min_ms.saturating_sub(min_ms.rem_euclid(resolution_ms.max(1))));
-        // Chunks of Thanos go on over gaps, which lengthen the first estimate of the interval.
+        // Thanos' chunks span gaps, which inflate `by_time_ms`, so estimate the interval twice.
         let by_time_ms = max_ms.saturating_sub(first_ms) as f64 / (samples - 1.0).max(1.0);
         let by_windows_ms = resolution_ms as f64 * counts.len() as f64 / samples;
         let is_sparse = samples <= counts.len() as f64 && by_time_ms > 1.1 * by_windows_ms;
@@ -139,7 +139,7 @@ impl SampleRun {
     }
 }
 
-/// The runs of a series, in order of time.
+/// The runs of a series, sorted by time and disjoint.
 #[derive(Default)]
 pub(super) struct Runs(Vec<SampleRun>);
 
@@ -168,7 +168,6 @@ impl Runs {
         Runs(runs)
     }
 
-    /// Whether a run begins or ends at this time.
     pub(super) fn has_edge(&self, time_ms: i64) -> bool {
         let run = self.0.get(self.0.partition_point(|run| run.last_ms < time_ms));
         run.is_some_and(|run| run.first_ms == time_ms || run.last_ms == time_ms)

@@ -1,8 +1,8 @@
 //! Chooses the values of each window from the copies of a series.
 //!
-//! The copy with the most raw samples goes first, and of equal ones that with the best resolution.
-//! Another copy adds the values whose samples lie wholly outside of those that are taken. Where
-//! they overlap, only a minimum or a maximum can be joined: the copies may have the same samples.
+//! The copy with the most raw samples wins, and the best resolution breaks ties. Another copy adds
+//! values only if their samples lie wholly outside the chosen ones. Overlapping values may come
+//! from the same samples, so they can be combined only for a minimum or a maximum.
 
 use std::cell::LazyCell;
 use std::cmp::Reverse;
@@ -17,33 +17,32 @@ use crate::read::context::TimeRange;
 use crate::read::decode::samples::SampleSpec;
 use crate::read::decode::shortcuts::run_length_max;
 
-/// In a window that the query clips, a copy is full with this share of the samples that are due.
+/// If the query covers only part of a window, a copy with this fraction of the samples is full.
 const FULL_SHARE_MIN: f64 = 0.9;
 /// Sums of the same samples differ by rounding.
 const SUM_TOLERANCE: f64 = 1e-9;
 
-/// Some values of a source.
+/// A range of values that one copy contributes to the result.
 #[derive(Clone)]
 pub(super) struct WindowShare {
     pub(super) window: i64,
     pub(super) source: usize,
     pub(super) values: Range<usize>,
-    /// Raw samples behind them, if they are of one window.
+    /// The number of raw samples behind the values, if they belong to one window.
     pub(super) count: u64,
     pub(super) extent: ShareExtent,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum ShareExtent {
-    /// They are of one window.
+    /// The values belong to one window.
     Window,
     /// Raw floats of several windows.
     Raw,
-    /// Successive windows, each with one float at its very end and with one of [`DecodedCopy::counts`].
+    /// Successive windows, each with one float at its very end and one entry in `counts`.
     Regular { first_count: usize },
 }
 
-/// The values of a series.
 #[derive(Default)]
 pub(super) struct ChosenShares {
     /// In order of time.
@@ -52,7 +51,6 @@ pub(super) struct ChosenShares {
     pub(super) has_conflict: bool,
 }
 
-/// What the choice depends on.
 pub(super) struct WindowChoice<'s> {
     pub(super) sources: &'s [DecodedCopy],
     pub(super) wanted: SampleSpec,
@@ -99,8 +97,8 @@ impl WindowChoice<'_> {
         }
     }
 
-    /// Takes many windows at once where one copy is alone, or one of each server of a pair. Returns
-    /// whether there were any.
+    /// Fast path: consumes many windows at once if there is only one copy, or one for each server
+    /// of a pair. Returns whether it consumed any.
     fn take_run(
         &self,
         current: &mut [WindowCursor<'_>],
@@ -148,9 +146,9 @@ impl WindowChoice<'_> {
         }
     }
 
-    /// The share of a counter, whose increases do not depend on how many samples show them. Copies
-    /// with different samples end a window at different values, so a change between them is
-    /// inexact. The copy with the most samples in all therefore stays, up to its gaps.
+    /// Chooses the share for a counter, whose increase does not depend on the number of samples.
+    /// Copies with different samples end a window at different values, so a switch is inexact. This
+    /// therefore prefers the copy with the most samples overall, except at its gaps.
     fn steady<'s>(&self, shares: &'s [WindowShare], totals: &[u64]) -> &'s WindowShare {
         let best = &shares[0];
         let DecodedCopy { resolution_ms, replica, .. } = self.sources[best.source];
@@ -166,17 +164,17 @@ impl WindowChoice<'_> {
         steadiest.unwrap_or(best)
     }
 
-    /// Whether the query has only a part of a window.
+    /// Whether the query covers only part of the window.
     fn is_clipped(&self, window: i64) -> bool {
         let TimeRange { start_ms, end_ms } = self.wanted.times;
         let first_ms = window.saturating_mul(self.window_ms);
-        // A range begins a millisecond after a round time.
+        // PromQL ranges are left-open, so an aligned one begins 1 ms after the window does.
         first_ms < start_ms.saturating_sub(1)
             || first_ms.saturating_add(self.window_ms - 1) > end_ms
     }
 
-    /// The raw samples that a full copy of this window has. Chunks outside of the query were not
-    /// fetched, so in a clipped window a finer copy may only seem to have fewer.
+    /// The number of raw samples that a copy needs in this window to count as full. Chunks outside
+    /// the query were not fetched, so a finer copy may only seem to have fewer in a clipped window.
     fn count_min(&self, shares: &[WindowShare]) -> u64 {
         let Some(fullest) = shares.iter().max_by_key(|share| share.count) else { return 0 };
         if !self.is_clipped(fullest.window) {
@@ -191,7 +189,7 @@ impl WindowChoice<'_> {
         (fullest.count as f64 * within * FULL_SHARE_MIN) as u64
     }
 
-    /// Adds the values of a window that several copies have, which are sorted best first.
+    /// Combines the `shares` that several copies have of one window, which are sorted best first.
     fn join(&self, shares: &[WindowShare], count_min: u64, chosen: &mut ChosenShares) {
         let best = &shares[0];
         let mut taken: Vec<TakenValue> =
@@ -247,8 +245,7 @@ impl WindowChoice<'_> {
         }
     }
 
-    /// Whether a share that overlaps the best one may have samples of the same server that the
-    /// result lacks.
+    /// Whether `other`, which overlaps `best`, may have samples of that server that `best` lacks.
     fn conflicts(&self, best: &WindowShare, other: &WindowShare, count_min: u64) -> bool {
         let adds_up = matches!(self.wanted.aggregate, Aggregate::Average | Aggregate::Sum);
         if !adds_up
@@ -265,7 +262,6 @@ impl WindowChoice<'_> {
         other.count != best.count || (sum - self.sum_of(other)).abs() > sum.abs() * SUM_TOLERANCE
     }
 
-    /// The sum of the raw floats.
     fn sum_of(&self, share: &WindowShare) -> f64 {
         let values = &self.sources[share.source].values;
         let sums = share.values.clone().map(|at| match self.wanted.aggregate {
@@ -282,7 +278,7 @@ struct TakenValue {
     at: usize,
     first_ms: i64,
     last_ms: i64,
-    /// The greatest one is the wanted minimum or maximum.
+    /// The value for `Max`, its negation for `Min`, and otherwise `-inf`. The greatest one wins.
     strength: f64,
 }
 

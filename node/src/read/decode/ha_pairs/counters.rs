@@ -1,7 +1,7 @@
-//! Continues a counter across a change of server.
+//! Keeps a counter continuous across a switch of server.
 //!
-//! One server may see older values than the other, as through a cache. A function of counters would
-//! take the step down for a reset. So the values of the new server are shifted until it sees one.
+//! One server may see older values than the other, for example through a cache. `rate` would treat
+//! that drop as a reset. So the new server's values are shifted until it sees a real reset.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use query::Columns;
 use super::ServerCursor;
 use super::windows::common_base;
 
-/// How much older the values of one server may be, for a reset that both see to count once.
+/// If one server lags by at most this time, a reset that both servers see counts only once.
 const LAG_MS_MAX: i64 = 300_000;
 
-/// A value of one server. For a native histogram it is the count.
+/// A sample of one server. For a native histogram, `value` is the observation count.
 #[derive(Clone, Copy)]
 struct ServerValue<'c> {
     cursor: ServerCursor<'c>,
@@ -24,7 +24,7 @@ struct ServerValue<'c> {
 }
 
 impl<'c> ServerValue<'c> {
-    /// `None` for a stale marker and other values that are no number.
+    /// Returns `None` for stale markers and other non-finite values.
     fn of(cursor: ServerCursor<'c>) -> Option<ServerValue<'c>> {
         let time_ms = cursor.time_ms()?;
         let value = cursor.number();
@@ -35,7 +35,7 @@ impl<'c> ServerValue<'c> {
         self.cursor.samples.histograms.get(self.cursor.at)
     }
 
-    /// The server's values before this one and since a time, the latest first.
+    /// The server's earlier values back to `since_ms`, newest first.
     fn earlier(self, since_ms: i64) -> impl Iterator<Item = ServerValue<'c>> {
         let cursors = std::iter::successors(self.cursor.previous(), |cursor| cursor.previous());
         cursors
@@ -43,7 +43,6 @@ impl<'c> ServerValue<'c> {
             .filter_map(ServerValue::of)
     }
 
-    /// Whether the server saw a reset since a time.
     fn fell_since(self, since_ms: i64) -> bool {
         self.earlier(since_ms).any(|earlier| earlier.value > self.value)
     }
@@ -54,37 +53,36 @@ impl<'c> ServerValue<'c> {
     }
 }
 
-/// What happened to the counter between two values of the answer.
+/// What happened to the counter between two values of the result.
 enum CounterStep {
-    /// The new value differs from the last one as the servers saw them.
+    /// The scraped values give the right increase, so the current shift stays.
     AsSeen,
     Increase(f64),
     Reset,
 }
 
-/// A value as a server saw it, and as the answer has it. Their difference would have a rounding
-/// error, and a value that is a little too small is a reset.
+/// A value as a server scraped it, and as the result shows it. Storing only their difference would
+/// add a rounding error, and a value that is slightly too small looks like a reset.
 #[derive(Clone, Copy)]
 struct Shift {
     seen: f64,
     shown: f64,
 }
 
-/// The state of one counter in the answer.
 #[derive(Default)]
 pub(super) struct PairCounter<'c> {
     last: Option<ServerValue<'c>>,
     shift: Option<Shift>,
-    /// The last histogram of the answer.
+    /// The last histogram of the result.
     histogram: Option<Arc<FloatHistogram>>,
-    /// What the answer's histograms have more than the server's.
+    /// The offset that is added to the server's histograms.
     histogram_shift: Option<FloatHistogram>,
-    /// Until this time the next reset is one that the answer has from the other server already.
+    /// Until this time, the next reset repeats one that the result has from the other server.
     echo_until_ms: Option<i64>,
 }
 
 impl<'c> PairCounter<'c> {
-    /// Corrects the sample that was just appended to `columns`.
+    /// Shifts the last sample of `columns`, which the caller has just copied from `sample`.
     pub(super) fn correct(&mut self, sample: ServerCursor<'c>, columns: &mut Columns) {
         let Some(new) = ServerValue::of(sample) else { return };
         let Some(old) = self.last.replace(new) else {
@@ -119,7 +117,7 @@ impl<'c> PairCounter<'c> {
         }
     }
 
-    /// Appends up to `length` floats that follow the last one and do not fall. Returns how many.
+    /// Appends up to `length` floats from `first` on, and stops at a decrease. Returns how many.
     pub(super) fn append_rising(
         &mut self,
         first: ServerCursor<'c>,
@@ -139,7 +137,7 @@ impl<'c> PairCounter<'c> {
         length
     }
 
-    /// The step between two values of one server.
+    /// Classifies the step between two values of the same server.
     fn next(&mut self, old: ServerValue<'_>, new: ServerValue<'_>) -> CounterStep {
         if new.value >= old.value {
             return CounterStep::AsSeen;
@@ -148,7 +146,7 @@ impl<'c> PairCounter<'c> {
         if is_echo { CounterStep::Increase(new.value) } else { CounterStep::Reset }
     }
 
-    /// The step from the last value of one server to the first one of the other.
+    /// Classifies the step from the last value of one server to the first value of the other.
     fn change(&mut self, old: ServerValue<'_>, new: ServerValue<'_>) -> CounterStep {
         self.echo_until_ms = None;
         if let Some([old_base, new_base]) = common_base([old.cursor, new.cursor]) {
@@ -158,7 +156,7 @@ impl<'c> PairCounter<'c> {
         let resolution_ms = new.cursor.samples.resolution_ms(new.cursor.at);
         let since_ms = old.time_ms.saturating_sub(LAG_MS_MAX.max(resolution_ms));
         let Some(base) = new.earlier(since_ms).find(|base| base.time_ms <= old.time_ms) else {
-            // Nothing compares the servers. A reset begins at 0, and a lag is near the old value.
+            // There is no value to compare with. A reset starts near 0, a lag near the old value.
             let is_reset = new.value < old.value / 2.0 && !old.is_downsampled();
             return if is_reset { CounterStep::Reset } else { at_least_level(old, new) };
         };
@@ -166,7 +164,7 @@ impl<'c> PairCounter<'c> {
             return CounterStep::AsSeen;
         }
         if new.value < base.value {
-            // The new server sees a reset now. The old one has seen it if its value is low, too.
+            // The new server sees a reset now. If `old` is low too, its server has already seen it.
             let is_reset = new.value < old.value && old.value >= base.value / 2.0;
             return if is_reset { CounterStep::Reset } else { at_least_level(old, new) };
         }
@@ -177,7 +175,7 @@ impl<'c> PairCounter<'c> {
             }
             _ => {}
         }
-        // The servers disagree, so only the new one's own values tell the increase.
+        // The servers disagree, so interpolate the increase from the new server's own values.
         let share =
             new.time_ms.abs_diff(old.time_ms) as f64 / new.time_ms.abs_diff(base.time_ms) as f64;
         CounterStep::Increase((new.value - base.value) * share)
@@ -189,7 +187,7 @@ impl<'c> PairCounter<'c> {
             CounterStep::AsSeen => self.shift,
             CounterStep::Increase(increase) => Some(Shift { seen: new, shown: last + increase }),
             CounterStep::Reset if new < last => None,
-            // The answer cannot fall to this value, but it keeps the increase.
+            // `new` is not below the last result and cannot show a reset, so add it as an increase.
             CounterStep::Reset => Some(Shift { seen: new, shown: last + new }),
         };
         self.shown(new)
@@ -199,8 +197,8 @@ impl<'c> PairCounter<'c> {
         self.shift.map_or(seen, |shift| shift.shown + (seen - shift.seen))
     }
 
-    /// The first histogram of a server. Its own hint compares it with one that the answer lacks.
-    /// `base` is the one of that server which stands for the last one of the result.
+    /// Converts the first histogram after a switch, whose own hint refers to a sample that is not
+    /// in the result. `base` is the new server's equivalent of the result's last histogram.
     fn first_histogram(
         &mut self,
         base: &FloatHistogram,
@@ -245,7 +243,7 @@ impl<'c> PairCounter<'c> {
     }
 }
 
-/// The histogram that the new server has, or would have, at the time of the old one's value.
+/// The histogram that the new server has, or would have, at the time of `old`.
 fn counterpart(old: ServerValue<'_>, new: ServerValue<'_>) -> Option<Arc<FloatHistogram>> {
     let Some(bases) = common_base([old.cursor, new.cursor]) else {
         let same = new.earlier(old.time_ms).find(|it| it.time_ms == old.time_ms)?;
@@ -258,7 +256,7 @@ fn counterpart(old: ServerValue<'_>, new: ServerValue<'_>) -> Option<Arc<FloatHi
     (histogram.count <= new.value).then(|| Arc::new(histogram))
 }
 
-/// The step for a change of server that is no reset, and whose increase nothing else tells.
+/// The step for a switch without a reset and with an unknown increase: the result must not fall.
 fn at_least_level(old: ServerValue<'_>, new: ServerValue<'_>) -> CounterStep {
     if new.value >= old.value { CounterStep::AsSeen } else { CounterStep::Increase(0.0) }
 }

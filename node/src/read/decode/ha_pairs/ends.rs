@@ -1,8 +1,8 @@
 //! Decides when a series of an HA pair ends; see docs/dev/adr/0053-when-a-series-of-a-pair-ends.md.
 //!
 //! A stale marker means that the series has ended, or only that one server failed to scrape it. So
-//! a series lasts while another server still scrapes it, unless a successor or `up` proves the end.
-//! Any later value starts it again.
+//! a series lasts while another server still scrapes it, unless `up` or a *successor* (a new series
+//! of the same metric and target) proves the end. Any later value starts it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,42 +13,42 @@ use query::Columns;
 use super::{DEFAULT_INTERVAL_MS, LOOKBACK_MS, ServerCursor};
 use crate::read::decode::shortcuts::regular_length;
 
-/// Most servers that are compared at once. The work grows with the square of their number.
+/// The maximum number of servers to compare at once. The work is quadratic in this number.
 pub const SERVERS_MAX: usize = 8;
-/// The server of samples without a replica label, as from an import or a correction. They need not
-/// be whole scrapes, so they are no successors, and no successor ends them.
+/// The server ID of samples without a replica label, such as imports and corrections. They need not
+/// be whole scrapes, so they never count as successors, and no successor ends them.
 pub const UNLABELED: u64 = u64::MAX;
-/// A sample may arrive one interval late, or this late, before its server counts as stopped.
+/// A server counts as stopped once its sample is late by this time or by one interval, if longer.
 const DELAY_MS: i64 = 15_000;
-/// The same when the only sign of an end is a scrape that is known to have failed.
+/// Replaces [`DELAY_MS`] if `up` shows that the stale marker comes from a failed scrape.
 const DELAY_AFTER_FAILURE_MS: i64 = 60_000;
 
-/// Whether a stale marker so long after a value is where a wait for the other server ends.
+/// Whether a stale marker `distance_ms` after a value matches the timeout for the other server.
 pub fn is_presumed_end(distance_ms: i64, interval_ms: i64) -> bool {
     [DELAY_MS, DELAY_AFTER_FAILURE_MS].into_iter().any(|delay_ms| {
         (distance_ms - interval_ms - interval_ms.max(delay_ms)).abs() <= interval_ms / 10
     })
 }
 
-/// One scrape of a target. Servers are named by the hash of their replica labels.
+/// One scrape of a target. `server` is the hash of the server's replica labels.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Scrape {
     pub time_ms: i64,
     pub server: u64,
 }
 
-/// What is known about the series of one metric and one target.
+/// The evidence about series ends from one *family*: all series of one metric and one target.
 #[derive(Debug, Default)]
 pub struct PairFamily {
-    /// Most servers that have one of the series.
+    /// The largest number of servers that any one of the series has.
     servers: usize,
-    /// The servers that share one. Others may be shards, or scrape a namesake at another site.
+    /// Servers that share a series. Others may be shards, or scrape a same-named target elsewhere.
     partners: BTreeSet<[u64; 2]>,
-    /// The scrapes with a series that may be a successor, and how many servers had it by then.
+    /// The scrapes that found a possible successor, and how many servers had that series by then.
     successors: BTreeMap<Scrape, usize>,
-    /// The scrapes that wrote a stale marker, and whether they failed, if `up` has told.
+    /// The scrapes that wrote a stale marker, and whether they failed (`None` without `up`).
     has_failed: BTreeMap<Scrape, Option<bool>>,
-    /// Who had scraped the target just before each of the `successors`, if `up` has told.
+    /// Which server scraped the target just before each of the `successors`, according to `up`.
     scraped_before: BTreeMap<Scrape, ScrapedBy>,
 }
 
@@ -59,7 +59,6 @@ enum ScrapedBy {
 }
 
 impl PairFamily {
-    /// Adds what another series has shown.
     pub fn add(&mut self, other: PairFamily) {
         self.servers = self.servers.max(other.servers);
         self.partners.extend(other.partners);
@@ -72,11 +71,11 @@ impl PairFamily {
         }
     }
 
-    /// Learns from one server's `up` of the target.
+    /// Uses one server's `up` of the target to fill in `has_failed` and `scraped_before`.
     pub fn add_up(&mut self, server: u64, up: &Columns) {
         for (scrape, has_failed) in self.has_failed.iter_mut().filter(|it| it.0.server == server) {
             if let Ok(at) = up.timestamps.binary_search(&scrape.time_ms) {
-                // A removed target has a stale marker here.
+                // A removed target has a stale marker in `up`, which does not count as a failure.
                 *has_failed = Some(up.values[at] == 0.0).max(*has_failed);
             }
         }
@@ -96,8 +95,8 @@ impl PairFamily {
         }
     }
 
-    /// Whether a server has just restarted, and so cannot mark what its new series replace. The
-    /// change is then left to the other server.
+    /// Whether this is a server's first scrape after a restart. It writes no stale markers for the
+    /// series that its new ones replace, so the other server decides when they change.
     fn is_after_restart(&self, scrape: Scrape) -> bool {
         self.scraped_before.get(&scrape) == Some(&ScrapedBy::OtherServer)
             && !self.has_failed.contains_key(&scrape)
@@ -107,7 +106,7 @@ impl PairFamily {
         self.partners.len() + self.successors.len() + self.has_failed.len()
     }
 
-    /// The scrapes from a time until before another that found a series which some server lacked.
+    /// Scrapes in `from_ms..until_ms` that found a new series before all servers had it.
     fn changes(&self, from_ms: i64, until_ms: i64) -> impl Iterator<Item = Scrape> {
         let later = self.successors.range(Scrape { time_ms: from_ms, server: 0 }..);
         let within = later.take_while(move |(scrape, _)| scrape.time_ms < until_ms);
@@ -116,30 +115,30 @@ impl PairFamily {
     }
 }
 
-/// A time from one value of a series to its next, in which other series may prove an end.
+/// The time between two values of a series, if other series may prove that it ended there.
 #[derive(Clone, Copy)]
 pub struct Dispute {
     pub from_ms: i64,
     pub until_ms: i64,
-    /// Whether one server has written a stale marker or a first value, and another one's next
-    /// sample is missing.
+    /// Whether one server has written a stale marker or a first value, and another server's next
+    /// sample is still missing.
     pub is_open: bool,
-    /// The times of the first marker and of the last one.
+    /// The times of the first and the last stale marker.
     pub markers_ms: Option<(i64, i64)>,
 }
 
-/// One series as each server has it.
+/// One series, with separate samples for each server.
 #[derive(Clone, Copy)]
 pub struct Copies<'c> {
     pub samples: &'c [Columns],
-    /// The server of each copy. They are needed only together with a [`PairFamily`].
+    /// The server of each copy. May be empty if the [`PairFamily`] is empty too.
     pub servers: &'c [u64],
     /// Samples before this time were not read.
     pub start_ms: i64,
 }
 
 impl Copies<'_> {
-    /// What the series shows about its family. Reports each time at which its end is in doubt.
+    /// Collects this series' evidence for its family, and calls `report` for each [`Dispute`].
     pub fn survey(self, mut report: impl FnMut(Dispute)) -> PairFamily {
         let servers = (0..self.samples.len()).filter(|copy| self.is_labeled(*copy)).count();
         let mut family = PairFamily { servers, ..PairFamily::default() };
@@ -175,8 +174,8 @@ impl Copies<'_> {
         family
     }
 
-    /// The times at which the series ends, ascending. `newest_ms` is a time that some sender has
-    /// passed, so that a sample which was due long before is not on its way any more.
+    /// The times at which the series ends, ascending. Some sender has already reached `newest_ms`,
+    /// so a sample that was due long before that time is no longer expected.
     pub fn ends(self, family: &PairFamily, newest_ms: i64) -> Vec<i64> {
         let mut walk = ServerWalk::new(self);
         let mut ends = Vec::from_iter(walk.markers().map(|marker| marker.time_ms).min());
@@ -213,7 +212,7 @@ impl Copies<'_> {
 /// Steps through the values of all servers in order of time.
 struct ServerWalk<'c> {
     copies: Copies<'c>,
-    /// The time of the current value, and that of the next one.
+    /// The time of the current value. `until_ms` is the time of the next one.
     time_ms: i64,
     until_ms: i64,
     /// The first sample of each copy after the current value.
@@ -260,8 +259,8 @@ impl<'c> ServerWalk<'c> {
         true
     }
 
-    /// The time of a value before which the series just goes on: it is not new, and no server has a
-    /// stale marker or returns from a gap. Those values need no visit.
+    /// The time to which the walk can skip ahead. Until then the series is not new, and no server
+    /// has a stale marker or returns from a gap.
     fn last_calm_ms(&self) -> i64 {
         if self.latest().any(|(_, it)| self.is_denial(it)) {
             return i64::MIN;
@@ -288,18 +287,17 @@ impl<'c> ServerWalk<'c> {
         self.next.iter_mut().for_each(|next| *next = next.after(time_ms));
     }
 
-    /// The latest sample of each copy that has one so far.
+    /// The latest sample of each copy up to the current time, with the index of the copy.
     fn latest(&self) -> impl Iterator<Item = (usize, ServerCursor<'c>)> {
         self.next.iter().enumerate().filter_map(|(copy, next)| Some((copy, next.previous()?)))
     }
 
-    /// The scrapes that have found the current value.
     fn scrapes(&self) -> impl Iterator<Item = Scrape> {
         let newest = self.latest().filter(|(_, it)| it.value_ms() == Some(self.time_ms));
         newest.map(|(copy, _)| self.copies.scrape(copy, self.time_ms))
     }
 
-    /// The first stale marker of each server from the current value until before the next.
+    /// The first stale marker of each server in `time_ms..until_ms`.
     fn markers(&self) -> impl Iterator<Item = Scrape> {
         self.next.iter().enumerate().filter_map(|(copy, next)| {
             let tied = next.previous().filter(|it| it.time_ms() == Some(self.time_ms));
@@ -321,7 +319,7 @@ impl<'c> ServerWalk<'c> {
         self.is_within(self.began_ms, self.interval_ms * 5 / 2)
     }
 
-    /// Whether a server with this latest sample has the series, and has missed no scrape.
+    /// Whether the server whose latest sample is `latest` has the series and missed no scrape.
     fn is_showing(&self, latest: ServerCursor<'_>) -> bool {
         self.is_within(latest.value_ms(), self.interval_ms * 6 / 5)
     }
@@ -335,8 +333,8 @@ impl<'c> ServerWalk<'c> {
             && !self.is_within(latest.next().time_ms(), self.interval_ms * 6 / 5)
     }
 
-    /// Whether a scrape that found a successor did not find this series. That it has no sample
-    /// is not enough: the sample may be on its way, or the server may never have had the series.
+    /// Whether `scrape`, which found a successor, did not find this series. A missing sample is no
+    /// proof: it may still be in transit, or the server may never have had the series.
     fn is_missing_in(&self, scrape: Scrape) -> bool {
         let copy = self.copies.servers.iter().position(|server| *server == scrape.server);
         let next = copy.map(|copy| self.next[copy].after(scrape.time_ms));
@@ -344,7 +342,7 @@ impl<'c> ServerWalk<'c> {
         if latest.is_some_and(|it| it.time_ms() == Some(scrape.time_ms)) {
             return latest.is_some_and(ServerCursor::is_stale);
         }
-        // The series of an exporter with its own timestamps do not share those of a scrape.
+        // If an exporter sets its own timestamps, its samples do not have the scrape's time.
         let mut around_ms = latest.into_iter().chain(next).filter_map(ServerCursor::value_ms);
         let near_ms = (self.interval_ms * 9 / 10).unsigned_abs();
         if around_ms.any(|time_ms| time_ms.abs_diff(scrape.time_ms) < near_ms) {
@@ -373,7 +371,7 @@ impl<'c> ServerWalk<'c> {
             let overdue_ms = latest.value_ms()?.saturating_add(wait_ms);
             match next.time_ms().filter(|next_ms| *next_ms <= overdue_ms) {
                 Some(next_ms) if !next.is_stale() => Some(next_ms),
-                // Both agree, but the first marker may be that of a failure just before a change.
+                // Both servers have a marker. The first may be a failed scrape just before the end.
                 Some(next_ms) => {
                     let mut changes = family.changes(marker.time_ms, next_ms.saturating_add(1));
                     has_failed.unwrap_or_else(|| changes.next().is_some()).then_some(next_ms)
@@ -385,7 +383,7 @@ impl<'c> ServerWalk<'c> {
     }
 }
 
-/// The time of the first value from these samples on; `i64::MAX` if there is none.
+/// The time of the earliest value at or after the cursors, or `i64::MAX` if there is none.
 fn next_value_ms(cursors: &[ServerCursor<'_>]) -> i64 {
     let values = cursors.iter().filter_map(|first| {
         let mut later = std::iter::successors(Some(*first), |it| Some(it.next()));

@@ -1,4 +1,4 @@
-//! Finds the scrapes that a server has missed, and chooses the server for a range. Pure.
+//! Finds the scrapes that a server has missed, and chooses the server for a range (ADR 0056).
 
 use std::ops::RangeInclusive;
 
@@ -7,10 +7,10 @@ use query::Columns;
 
 use crate::read::decode::shortcuts::regular_length;
 
-/// The scrape interval is judged by so many distances between samples.
+/// The scrape interval is estimated from at most this many distances between samples.
 const DISTANCES_MAX: usize = 15;
 
-/// The median distance between samples. The least one would be wrong for exporters with their own
+/// The median distance between samples. The minimum would be wrong for exporters that set their own
 /// timestamps.
 pub(super) fn usual_interval_ms(times: &[i64]) -> Option<i64> {
     let all = times.len().saturating_sub(1);
@@ -23,13 +23,13 @@ pub(super) fn usual_interval_ms(times: &[i64]) -> Option<i64> {
     Some(*distances.select_nth_unstable(count.checked_sub(1)? / 2).1)
 }
 
-/// Whether the next three distances are this one.
+/// Whether the first three distances in `times` are within 1% of `distance_ms`.
 fn keeps_distance(times: &[i64], distance_ms: i64) -> bool {
     let mut next = times.array_windows().take(3).map(|[a, b]| b.saturating_sub(*a));
     times.len() > 3 && next.all(|ms| ms.abs_diff(distance_ms) <= distance_ms.unsigned_abs() / 100)
 }
 
-/// A time between two values in which scrapes were due.
+/// The time between two values of a server, in which it missed at least one scrape.
 #[derive(Clone, Copy)]
 struct ScrapeGap {
     before_ms: i64,
@@ -84,27 +84,27 @@ impl ScrapeGaps {
         ScrapeGaps { all, jitter_ms: usual_ms / 20 }
     }
 
-    /// From the first missed scrape of each gap to the last one.
+    /// For each gap, the time from its first missed scrape to its last.
     pub(super) fn missed_ms(&self) -> impl Iterator<Item = RangeInclusive<i64>> {
         self.all.iter().map(|gap| gap.first_due_ms..=gap.last_due_ms)
     }
 
-    /// The gaps with a scrape that was due in a range.
+    /// The gaps that have a missed scrape in `range_ms`.
     fn within(&self, range_ms: &RangeInclusive<i64>) -> &[ScrapeGap] {
         let later =
             &self.all[self.all.partition_point(|gap| gap.last_due_ms < *range_ms.start())..];
         &later[..later.partition_point(|gap| gap.first_due_ms <= *range_ms.end())]
     }
 
-    /// Whether it has the first and the last scrape of a range.
+    /// Whether this server has the first and the last scrape of the range.
     pub(super) fn spares_ends_of(&self, range_ms: &RangeInclusive<i64>) -> bool {
         let gaps = self.within(range_ms);
         gaps.first().is_none_or(|gap| range_ms.contains(&gap.before_ms))
             && gaps.last().is_none_or(|gap| range_ms.contains(&gap.after_ms))
     }
 
-    /// Whether all scrapes that it has missed in a range lie in gaps of another server, as when the
-    /// series begins or ends.
+    /// Whether every scrape that this server missed in the range lies in `theirs`, the gaps of
+    /// another server. That happens, for example, when the series begins or ends.
     fn are_shared_by(&self, theirs: &[ScrapeGap], range_ms: &RangeInclusive<i64>) -> bool {
         let (start_ms, end_ms) = range_ms.clone().into_inner();
         let is_empty = |gap: &ScrapeGap| gap.before_ms < start_ms && end_ms < gap.after_ms;
@@ -119,12 +119,12 @@ impl ScrapeGaps {
     }
 }
 
-/// The first server that lacks no scrape of a range which another one has.
+/// The first server whose missed scrapes in the range were missed by all other servers too.
 pub(super) fn server_for(servers: &[ScrapeGaps], range_ms: &RangeInclusive<i64>) -> Option<usize> {
     first_sharing(servers, range_ms, |other| other.within(range_ms))
 }
 
-/// The same, where a scrape at an edge of the range may have been due for only one of the servers.
+/// Like [`server_for`], but another server's matching missed scrape may lie just outside the range.
 pub(super) fn nearest_server_for(
     servers: &[ScrapeGaps],
     range_ms: &RangeInclusive<i64>,

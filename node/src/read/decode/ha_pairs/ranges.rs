@@ -1,8 +1,8 @@
 //! Reads an HA pair for a function of a range selector.
 //!
-//! A change of server within a range leaves uneven distances, which distort rates and counts. So
-//! each range has the samples of one server, and thus that server's own result, unless each of them
-//! lacks something. The other servers are decoded only near the gaps of the first.
+//! A switch of server within a range leaves uneven distances, which distort rates and counts. So
+//! each range uses the samples of one server, and gives that server's own result, unless they all
+//! missed different scrapes. The other servers are decoded only near the gaps of the first.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -17,13 +17,13 @@ use super::{DEFAULT_INTERVAL_MS, LOOKBACK_MS, ServerCursor};
 use crate::read::context::{QuerySlot, ReadError};
 use crate::read::decode::samples::{Replica, SampleSpec, follow_replicas, read_each, read_wanted};
 
-/// With fewer samples, the usual distance may be a gap.
+/// With fewer samples, the median distance may be a gap.
 const SAMPLES_MIN: usize = 4;
 
-/// Runs of steps, in order and apart.
+/// Ranges of step indexes, sorted and disjoint.
 type Steps = Vec<Range<usize>>;
 
-/// Fills `columns` with the first server's raw samples, and returns the steps that need others.
+/// Fills `columns` from the first server, and returns substitutes for steps that need other ones.
 pub(crate) fn read_by_range(
     mut servers: Vec<Replica<'_>>,
     wanted: &SampleSpec,
@@ -97,8 +97,8 @@ fn open_steps(first: Option<&ScrapeGaps>, others: &[Replica<'_>], ranges: &Range
     open
 }
 
-/// Drops a counter's last sample before each change of server, except at a reset. The short
-/// distance after it would keep a rate from being extrapolated to the ends of its range.
+/// Drops a counter's last sample before each switch of server, except at a reset. The short
+/// distance after that sample would keep `rate` from extrapolating to the ends of its range.
 fn without_close_samples(samples: &Columns, interval_ms: i64) -> Columns {
     let mut kept = Columns::default();
     let mut from = 0;

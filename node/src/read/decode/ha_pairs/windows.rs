@@ -1,25 +1,25 @@
 //! Compares the downsampled counters of two servers.
 //!
-//! A window does not show where its server was down. If that was at its end, the value is outdated,
-//! and if the counter was reset meanwhile, an increase is lost. Both make the value too low. So
-//! near a gap, the server is right whose counter has risen more since both had a window in full.
+//! A window does not show when its server was down. An outage at its end leaves an outdated value,
+//! and a reset during an outage loses an increase. Both make the value too low. So near a gap, we
+//! use the server whose counter has risen more since the last window that both have in full.
 
 use super::ServerCursor;
 
-/// How many values back such a window is sought.
+/// How many values of each server [`common_base`] searches backwards.
 pub const SOUGHT_MAX: usize = 12;
 
-/// Whether both are values of one window in which no server has missed scrapes.
+/// Whether both values belong to the same window, and neither server missed a scrape in it.
 fn are_full(both: [ServerCursor<'_>; 2]) -> bool {
     let count = |it: ServerCursor<'_>| it.samples.count(it.at);
     let near = both.into_iter().chain(both.into_iter().filter_map(ServerCursor::previous));
-    // The scrape interval need not divide the window.
+    // Allow one sample less, because the scrape interval need not divide the window.
     let count_min = near.map(count).fold(0.0, f64::max) - 1.0;
     both[0].time_ms() == both[1].time_ms() && both.into_iter().all(|it| count(it) >= count_min)
 }
 
-/// How many values from these on are followed at once by another window, where both servers have
-/// both windows in full. None of them needs a change of server.
+/// Counts the values from `own` on that need no switch of server: both servers have the value's
+/// window and the next one in full.
 pub(super) fn calm_run(own: ServerCursor<'_>, other: ServerCursor<'_>, most: usize) -> usize {
     if !are_full([own, other]) {
         return 0;
@@ -40,10 +40,10 @@ pub(super) fn calm_run(own: ServerCursor<'_>, other: ServerCursor<'_>, most: usi
     own.samples.values[own.at..][..length].iter().take_while(|value| !value.is_nan()).count()
 }
 
-/// The latest window up to these values that both servers have in full.
+/// Searches backwards from `both` for the latest window that both servers have in full.
 pub(super) fn common_base(mut both: [ServerCursor<'_>; 2]) -> Option<[ServerCursor<'_>; 2]> {
     for _ in 0..2 * SOUGHT_MAX {
-        // Raw samples may fall. Without a count of several samples, nothing shows a gap.
+        // Raw samples may contain resets, and only a window with several samples can reveal a gap.
         if both.iter().any(|it| it.samples.resolution_ms(it.at) == 0) {
             return None;
         }
@@ -56,8 +56,8 @@ pub(super) fn common_base(mut both: [ServerCursor<'_>; 2]) -> Option<[ServerCurs
     None
 }
 
-/// The previous value, unless a whole window is missing or the counter falls. The servers' totals
-/// may then differ by any amount.
+/// The previous value, or `None` if a whole window is missing or the counter falls. Across such a
+/// break, the servers' totals may differ by any amount.
 fn previous_in_run(value: ServerCursor<'_>) -> Option<ServerCursor<'_>> {
     let previous = value.previous()?;
     let window_ms = value.samples.resolution_ms(value.at);
@@ -66,12 +66,12 @@ fn previous_in_run(value: ServerCursor<'_>) -> Option<ServerCursor<'_>> {
     (windows <= 1 && previous.number() <= value.number()).then_some(previous)
 }
 
-/// Whether `other` is a better value than the one that follows `own`.
+/// Whether the counter has risen more at `other` than at the value after `own`, near a gap.
 pub(super) fn has_risen_more<'c>(other: ServerCursor<'c>, own: ServerCursor<'c>) -> bool {
     let next = own.next();
     next.time_ms() == other.time_ms()
         && common_base([own, other]).is_some_and(|[own_base, other_base]| {
-            // Always taking the greater rise would add up the noise of different scrape times.
+            // Always choosing the greater rise would add up the noise of different scrape times.
             let is_calm = own_base.at == own.at && are_full([next, other]);
             !is_calm && other.number() - other_base.number() > next.number() - own_base.number()
         })

@@ -5,11 +5,11 @@ use proto::is_stale;
 use query::Columns;
 use storage::chunk::two_senders::{DISTANCE_MS_MAX, is_false_reset, repeats_scrape};
 
-/// So many samples at the end of a counter that never falls are checked.
+/// A counter without a false reset is checked for duplicate scrapes only in this many last samples.
 const CHECKED_SAMPLES: usize = 7;
 
 /// If several senders wrote the counter from `base` on, keeps one sample of each scrape and returns
-/// `true`. A counter that `may_fall` is checked throughout.
+/// `true`. Searches for false resets only if `may_fall` is set.
 pub(super) fn thin_out(columns: &mut Columns, base: usize, may_fall: bool) -> bool {
     let counter = SenderCounter { columns, base };
     let has_false_reset = may_fall && (base + 1..columns.len()).any(|at| counter.falls_back(at));
@@ -26,7 +26,7 @@ pub(super) fn thin_out(columns: &mut Columns, base: usize, may_fall: bool) -> bo
     columns.len() - base < all.len()
 }
 
-/// Whether the last scrapes each left several samples.
+/// Whether the last samples come in tight groups, as when several senders write each scrape.
 fn comes_in_bursts(times: &[i64]) -> bool {
     let last = &times[times.len().saturating_sub(CHECKED_SAMPLES)..];
     let distances = last.array_windows().map(|[a, b]| b.saturating_sub(*a));

@@ -1,11 +1,11 @@
-//! Makes a counter of histograms go on over its resets, as one of floats does.
+//! Accumulates a native histogram counter across its resets, as the parent module does for floats.
 //!
-//! In our blocks each reset of a histogram begins a chunk, which has its first and last raw sample.
-//! So the values of all copies together show whether the chosen ones miss any increase.
+//! In our blocks, each reset of a histogram begins a chunk, which stores its first and last raw
+//! sample. So the values of all copies together show whether the chosen ones miss any increase.
 //!
-//! A chunk of Thanos goes on over resets and has no raw samples, so the counter seems to fall where
-//! the next chunk begins. Thanos adds that false reset to the counters of its 1-hour blocks. It
-//! also counts resets inside a chunk in which the schema changes.
+//! A Thanos chunk accumulates across resets and has no raw samples, so the counter seems to fall
+//! where the next chunk begins. Thanos adds that false reset to the counters of its 1-hour blocks.
+//! It also counts resets inside a chunk in which the schema changes.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use query::Columns;
 use super::{DecodedCopy, increase, is_long};
 use crate::read::context::TimeRange;
 
-/// Relative rounding error of a window's mean, at most.
+/// The maximum relative rounding error of a window's mean.
 const ROUNDING: f64 = 1e-9;
 
 #[derive(Default)]
@@ -28,7 +28,6 @@ pub(super) struct HistogramTotal {
     pub may_overcount: bool,
 }
 
-/// A histogram, where it came from, and the total up to it.
 struct LastValue {
     source: usize,
     at: usize,
@@ -37,7 +36,7 @@ struct LastValue {
 }
 
 impl HistogramTotal {
-    /// The value in the result for a value of a source; `None` if that is a float.
+    /// Converts histogram `at` of copy `source` to its value in the result; `None` for a float.
     pub(super) fn next(
         &mut self,
         all: &[DecodedCopy],
@@ -65,10 +64,10 @@ impl HistogramTotal {
                     .mean_at_doubtful_end(span[1])
                     .is_some_and(|mean| counts_again(&last.histogram, &histogram, mean));
             if histogram.is_reset_after(&last.histogram) {
-                // A fall to below the last mean is a real reset.
+                // A drop below the last window's mean is a real reset. A smaller one may be false.
                 let mean = all[last.source].mean_at_doubtful_end(span[0]);
                 self.may_overcount |= mean.is_some_and(|mean| histogram.count >= mean);
-                // A sum would keep the coarser buckets for the rest of the read.
+                // If the buckets change, keep the reset: a sum would stay at the coarser buckets.
                 self.before = have_same_buckets(&last.histogram, &histogram).then_some(last.total);
                 if self.before.is_none() {
                     Arc::make_mut(&mut histogram).counter_reset_hint = CounterResetHint::Reset;
@@ -89,7 +88,7 @@ fn have_same_buckets(a: &FloatHistogram, b: &FloatHistogram) -> bool {
     (a.schema, a.zero_threshold, &a.custom_values) == (b.schema, b.zero_threshold, &b.custom_values)
 }
 
-/// Whether a counter has gained all that it had before, and the mean of its window has not.
+/// Whether the counter has doubled while its window's mean has not, which suggests a false reset.
 fn counts_again(before: &FloatHistogram, counter: &FloatHistogram, mean: f64) -> bool {
     if mean >= 2.0 * before.count || counter.count - mean < before.count {
         return false;
@@ -100,7 +99,7 @@ fn counts_again(before: &FloatHistogram, counter: &FloatHistogram, mean: f64) ->
     !half.is_reset_after(before)
 }
 
-/// Whether the histograms between two others show more increase than the counts of these two.
+/// Whether the histograms of all copies within `span` show more increase than `first` to `last`.
 fn misses_increase(all: &[DecodedCopy], span: [i64; 2], [first, last]: [f64; 2]) -> bool {
     let mut between = Vec::from_iter(all.iter().flat_map(|source| source.counts_between(span)));
     between.sort_by_key(|(time_ms, _)| *time_ms);
@@ -114,15 +113,15 @@ fn misses_increase(all: &[DecodedCopy], span: [i64; 2], [first, last]: [f64; 2])
 }
 
 impl DecodedCopy {
-    /// Whether a value is next to one with other buckets. The result may have a reset between them,
-    /// and so needs both.
+    /// Whether histogram `at` has a neighbor with another bucket layout. The result may have a
+    /// reset between the two, so it needs both.
     pub(super) fn changes_buckets_at(&self, at: usize) -> bool {
         let all = &self.values.histograms;
         let mut near = [at.saturating_sub(1), at + 1].into_iter().filter_map(|at| all.get(at));
         all.get(at).is_some_and(|own| near.any(|other| !have_same_buckets(own, other)))
     }
 
-    /// Notes the part of a chunk in which its counter may be above the scraped values.
+    /// Records the part of a chunk in which a hidden reset may have inflated its counter.
     ///
     /// Without a reset, a window's mean is at least the counter of the window before it. A reset
     /// shows in the mean of its own window or of the next one, unless the counter was still small.
@@ -133,7 +132,7 @@ impl DecodedCopy {
         counts: &Columns,
     ) {
         let mean_of = |at: usize| {
-            // Each part may have lost other windows.
+            // Each aggregate may have lost different windows, so look them up by time.
             let index_in = |part: &Columns| part.timestamps.binary_search(&counter.timestamps[at]);
             let mut mean = FloatHistogram::clone(sums.histograms.get(index_in(sums).ok()?)?);
             mean.divide(counts.values[index_in(counts).ok()?] * (1.0 - ROUNDING));
@@ -161,7 +160,7 @@ impl DecodedCopy {
         self.with_resets.iter().any(|it| (it.start_ms..=it.end_ms).contains(&time_ms))
     }
 
-    /// The times and counts of its histograms after the first time and before the second.
+    /// The times and observation counts of this copy's histograms strictly between the two times.
     fn counts_between(&self, [from_ms, to_ms]: [i64; 2]) -> impl Iterator<Item = (i64, f64)> {
         let times = &self.values.timestamps;
         let later = times.partition_point(|time_ms| *time_ms <= from_ms)..times.len();
