@@ -1,4 +1,4 @@
-//! Slots and memory of reads.
+//! Admission control: limits how many reads run at once, and how much memory they hold.
 
 use std::sync::Arc;
 
@@ -11,21 +11,20 @@ use crate::tenants::cpu_quota::{CpuQuota, CpuQuotas};
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
 use crate::tenants::query_limits::TenantSlots;
 
-/// Memory that comes with a slot, unless the slots would then take half of all memory.
+/// Memory reserved for each slot, unless the slots would then hold over half of all memory.
 const OWN_BYTES_MAX: u64 = 16 << 20;
 
-/// Lets reads in: each waits for a slot, which comes with some memory. What a read needs beyond
-/// that comes out of memory that all reads share.
+/// Admits reads. Each read waits for a slot, which comes with some reserved memory, and draws any
+/// further memory from a pool that all reads share.
 ///
-/// Queries and the reads of peers have slots of their own, so that two nodes never wait for each
-/// other.
+/// Queries and the reads of peers use separate slots, so that two nodes never wait for each other.
 #[derive(Clone)]
 pub struct Admission {
     slots: Arc<FairBudget>,
     /// Memory that comes with a slot.
     own_bytes: u64,
     shared: Arc<FairBudget>,
-    /// What `shared` has without lists of blocks.
+    /// The size of `shared` before the memory for block lists is subtracted.
     shared_bytes_max: u64,
     /// Threads that decode samples for one read.
     workers: usize,
@@ -33,8 +32,8 @@ pub struct Admission {
     throttled: Arc<Throttled>,
 }
 
-/// Reads with a CPU quota may keep their slots for long on an idle node. So each tenant gets a
-/// quarter of the slots at most, and all together three quarters.
+/// A read that its CPU quota throttles may hold a slot for long, even on an idle node. So such
+/// reads get at most a quarter of the slots per tenant, and three quarters in total.
 struct Throttled {
     each: TenantSlots,
     each_max: u64,
@@ -55,8 +54,7 @@ impl Throttled {
 }
 
 impl Admission {
-    /// Lets queries in, so many at the same time. They and the reads of peers have `bytes_max`
-    /// together.
+    /// Admits `slots` queries at a time. They share `bytes_max` with the reads of peers.
     pub fn of_queries(slots: usize, bytes_max: u64, workers: usize) -> Admission {
         let slots = slots.max(1) as u64;
         let own_bytes = OWN_BYTES_MAX.min(bytes_max / (4 * slots));
@@ -77,8 +75,8 @@ impl Admission {
         Admission { cpu: Some(Arc::new(cpu)), ..self }
     }
 
-    /// Takes the memory for lists of blocks out of what reads share, up to three quarters of it.
-    /// Returns whether they fit.
+    /// Shrinks the shared pool by the memory of the block lists, but by at most three quarters.
+    /// Returns whether the lists fit.
     pub(crate) fn make_room_for_lists(&self, bytes: u64) -> bool {
         let bytes_max = self.shared_bytes_max / 4 * 3;
         self.shared.resize(self.shared_bytes_max - bytes.min(bytes_max));
@@ -93,7 +91,7 @@ impl Admission {
         self.cpu.as_ref()?.smallest(tenants)
     }
 
-    /// Lets the reads of peers in, as many as queries. They share the memory of the queries.
+    /// Admission for the reads of peers: an equal number of separate slots, and the same memory.
     pub fn of_peers(&self) -> Admission {
         Admission {
             slots: FairBudget::new(self.slots.total()),
@@ -102,13 +100,13 @@ impl Admission {
         }
     }
 
-    /// Lets in the parts of other nodes' queries. They wait only for reads, which have other slots.
-    /// All of their memory is shared.
+    /// Admission for the parts of other nodes' queries. A part waits only for reads, which use
+    /// other slots. Its slot has no reserved memory.
     pub(crate) fn of_parts(&self) -> Admission {
         Admission { own_bytes: 0, ..self.of_peers() }
     }
 
-    /// Lets the queries of rules in, so many at the same time: dashboards cannot delay them.
+    /// Admission for rule queries. They get separate slots, so dashboards cannot delay them.
     pub(crate) fn of_rules(&self, slots: u64) -> Admission {
         Admission {
             slots: FairBudget::new(slots),
@@ -117,7 +115,7 @@ impl Admission {
         }
     }
 
-    /// Waits for a slot for a read that may hold so many bytes. `places` are given back with it.
+    /// Waits for a slot for a read of up to `bytes_max`. The slot also holds the permits `places`.
     pub async fn enter(
         &self,
         payer: &Payer,
@@ -129,7 +127,7 @@ impl Admission {
             places.extend(self.throttled.take(cpu).await);
         }
         places.push(self.slots.take(payer, 1).await);
-        // More than a query gets when it is alone would be refused as if others had it.
+        // Cap at what a lone query can get, or the error would blame other queries.
         let bytes_max = bytes_max.min(self.own_bytes + self.shared.total() / 4 * 3);
         let extra = Arc::new(Extra::new(self.shared.clone(), payer.clone()));
         let shared: Arc<dyn SharedMemory> = extra.clone();
@@ -141,7 +139,6 @@ impl Admission {
         slot
     }
 
-    /// The memory that all reads share.
     pub(crate) fn shared_memory(&self) -> Arc<FairBudget> {
         self.shared.clone()
     }

@@ -27,8 +27,8 @@ struct JoinedCall {
 }
 
 impl Calls {
-    /// Runs a future, and joins the selects that it begins within one poll. No select waits longer
-    /// than that poll takes.
+    /// Runs a future, and batches the selects that it starts within one poll. Batching delays a
+    /// select only until that poll ends.
     pub(crate) async fn together<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
         let polled = poll_fn(|context| {
@@ -42,8 +42,8 @@ impl Calls {
         polled.await
     }
 
-    /// The response to a request. One select of a call sends all of its requests with `send`; if
-    /// that one is dropped, another takes over.
+    /// Adds a request to the node's batch, and returns its response. One select sends the whole
+    /// batch with `send`; if that select is dropped, another one takes over.
     pub(crate) async fn select<F: Future<Output = Result<Vec<PeerSeries>, ReadError>>>(
         &self,
         node: NodeId,

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use super::{QuerySlot, ReadView};
 
-/// All reads and evaluations of a query, also those whose results it did not use.
+/// The costs of all reads and evaluations of a query, including discarded attempts.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Costs {
     /// `None` is the bucket.
@@ -21,7 +21,7 @@ pub(crate) struct Costs {
     evaluations: BTreeMap<NodeId, Duration>,
     #[serde(skip)]
     endpoints: BTreeMap<String, SourceCosts>,
-    /// Why no other node evaluated a part of it.
+    /// Why the query ran on one node only.
     #[serde(skip)]
     pub not_distributed: Option<&'static str>,
 }
@@ -57,7 +57,7 @@ impl Costs {
         other.evaluations.into_iter().for_each(|(node, time)| self.add_evaluation(node, time));
     }
 
-    /// Adds them to the statistics of a result.
+    /// Adds the costs to the statistics of a result.
     pub(crate) fn write(&self, view: &ReadView, result: &mut QueryResult) {
         let mut nodes = serde_json::Map::new();
         for node in self.reads.keys().flatten().chain(self.evaluations.keys()) {
@@ -81,7 +81,7 @@ impl Costs {
 }
 
 impl QuerySlot {
-    /// Records a call of another store that has just ended.
+    /// Records a finished call to an endpoint (an external store, such as a Thanos sidecar).
     pub(crate) fn count_endpoint(
         &self,
         address: &str,
@@ -94,7 +94,7 @@ impl QuerySlot {
         costs.lock().endpoints.entry(address.to_owned()).or_default().add(reads);
     }
 
-    /// Records a read of a node, or of the bucket, that has just ended.
+    /// Records a finished read of a node, or of the bucket if `node` is `None`.
     pub(crate) fn count_read(&self, node: Option<NodeId>, began: Instant, found: &[PackedSeries]) {
         let Some(costs) = self.costs() else { return };
         let groups = found.iter().flat_map(PackedSeries::groups);

@@ -14,14 +14,14 @@ pub enum ReadError {
     /// Other queries use the memory that this one needs. It may succeed later.
     #[error("{0}")]
     Busy(String),
-    /// The source did not answer. The query is answered without it, with a warning.
+    /// The source did not respond. The query may go on without it, with a warning.
     #[error("{0}")]
     Unavailable(String),
-    /// The source has damaged data, or its answer is invalid. Handled like `Unavailable`, but a
+    /// The source has damaged data, or its response is invalid. Handled like `Unavailable`, but a
     /// retry does not help.
     #[error("{0}")]
     Damaged(String),
-    /// Nobody waits for the answer any more.
+    /// The caller no longer waits for the result.
     #[error("the query was canceled")]
     Canceled,
 }

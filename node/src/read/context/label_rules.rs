@@ -1,7 +1,7 @@
-//! The labels that answers show in place of stored ones, and the selections that find them.
+//! Translates between stored labels and shown labels, which are the labels in query results.
 //!
-//! Sources know only stored labels. A matcher on a shown label becomes selections that each cover
-//! one way in which a series gets that label. No series is in two of them.
+//! Sources know only stored labels. A matcher on a shown label becomes several disjoint selections,
+//! one for each way in which a series can get that label.
 
 use std::collections::BTreeMap;
 
@@ -10,24 +10,24 @@ use serde::{Deserialize, Serialize};
 
 use super::{ReadError, Sources};
 
-/// Goes before the name of a sent tenant label, until the series has no label of that name.
+/// Prefixed to a tenant label that a client sent, repeatedly, until the name is unique.
 pub(crate) const EXPORTED: &str = "exported_";
-/// Most times that the name in a matcher may have [`EXPORTED`] before the tenant label.
+/// Limit on the [`EXPORTED`] prefixes before the tenant label in a matcher's name.
 const EXPORTS_MAX: usize = 8;
-/// Most selections for one selector.
+/// Limit on the selections that one selector expands to.
 const SELECTIONS_MAX: usize = 64;
 
-/// How the labels in the answer differ from those that are stored.
+/// How the labels in a result differ from the stored labels.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct LabelRules {
     /// Label that shows the tenant. A stored label of that name gets [`EXPORTED`] before its name.
     pub tenant_label: String,
-    /// Whether no label shows the tenant. A stored tenant label then keeps its name, or is dropped
-    /// if it names the tenant. Only for a read of one tenant.
+    /// Whether results omit the tenant. A stored tenant label then keeps its name, or is dropped if
+    /// its value is the tenant's name. Only for a read of one tenant.
     pub hides_tenant: bool,
-    /// With `hides_tenant`, keeps a stored tenant label that names the tenant too.
+    /// With `hides_tenant`, keeps a stored tenant label even if its value is the tenant's name.
     pub keeps_own_name: bool,
-    /// Labels that are dropped.
+    /// Labels that are dropped, so that the servers of an HA pair merge.
     pub replica_labels: Vec<String>,
     /// Labels that a series gets unless it has one of that name.
     pub external_labels: BTreeMap<String, String>,
@@ -47,7 +47,6 @@ impl LabelRules {
         self.replica_labels.iter().any(|label| label == name)
     }
 
-    /// The tenant label with [`EXPORTED`] before it, so many times.
     pub(crate) fn exported(&self, exports: usize) -> String {
         EXPORTED.repeat(exports) + &self.tenant_label
     }
@@ -59,14 +58,14 @@ impl LabelRules {
         is_exported.then_some(prefixes.len() / EXPORTED.len())
     }
 
-    /// Matches the series whose sent tenant label, if they have one, shows with so many prefixes.
+    /// Matches the series in which a sent tenant label would show with exactly `exports` prefixes.
     pub(crate) fn exporting(&self, exports: usize) -> Result<AllOf, ReadError> {
         let mut matchers = self.taken(exports - 1)?;
         matchers.push(Matcher::equal(&self.exported(exports), ""));
         Ok(matchers)
     }
 
-    /// Matches the series that have stored labels of all names with up to so many prefixes.
+    /// Matches the series in which all names with 1 to `exports` prefixes are already in use.
     fn taken(&self, exports: usize) -> Result<AllOf, ReadError> {
         if exports > EXPORTS_MAX {
             return Err(ReadError::Limit(format!(
@@ -84,10 +83,10 @@ impl LabelRules {
             || self.external_labels.contains_key(name)
     }
 
-    /// The matchers on stored labels that together find the series whose shown labels match.
+    /// Translates matchers on shown labels into alternative sets of matchers on stored labels.
     ///
-    /// `allowed` restricts the reader. It always sees a sent tenant label as exported, so that a
-    /// request cannot change its meaning by omitting the tenant label.
+    /// `allowed` is the reader's access policy. It always sees a sent tenant label as exported, so
+    /// that a request cannot change the policy's meaning by omitting the tenant label.
     pub(crate) fn stored(&self, shown: AllOf, allowed: AllOf) -> Result<Vec<AllOf>, ReadError> {
         let mut all: Vec<AllOf> = if self.hides_tenant {
             self.by_export(&allowed)?.iter().map(|it| [&shown[..], &it[..]].concat()).collect()
@@ -106,8 +105,8 @@ impl LabelRules {
         Ok(all)
     }
 
-    /// One selection for each name that the sent tenant label may get, and one for the series in
-    /// which it gets a name that no matcher has.
+    /// Returns one selection for each exported name up to the longest that a matcher uses, and one
+    /// for the series whose sent tenant label would get a longer name.
     fn by_export(&self, shown: &[Matcher]) -> Result<Vec<AllOf>, ReadError> {
         let exports = shown.iter().filter_map(|matcher| self.exports_of(matcher.name()));
         let exports_max = exports.max().unwrap_or(0);

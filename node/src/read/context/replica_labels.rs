@@ -5,13 +5,13 @@ use storage::PackedSeries;
 use super::{LabelRules, Notice};
 use crate::config::DEFAULT_REPLICA_LABELS;
 
-/// The Prometheus Operator leaves this number out of its names.
+/// The Prometheus Operator omits the number of the first shard from pod names.
 pub(crate) const FIRST_SHARD: &str = "0";
 /// Anything longer is a hash in the name of a pod.
 const SHARD_DIGITS_MAX: usize = 4;
 
-/// The shard that the value of a replica label names, as `1` in `k8s-shard-1-0`. Shards may differ
-/// in no other label, and the servers of a pair may have any names.
+/// Extracts the Prometheus shard from a replica label's value: `1` from `k8s-shard-1-0`. This may
+/// be the only way to tell two shards from the two servers of an HA pair.
 pub(crate) fn shard_of(replica: &str) -> &str {
     let mut next = "";
     for word in replica.rsplit(|it: char| !it.is_ascii_alphanumeric()) {
@@ -41,7 +41,7 @@ pub(crate) fn unused_replica_labels(rules: &LabelRules) -> impl Iterator<Item = 
     defaults.filter(|name| !rules.is_replica(name))
 }
 
-/// A notice for each of those labels in which these series differ.
+/// A notice for each unused default replica label that has several values in these series.
 pub(crate) fn not_deduplicated(parts: &[PackedSeries], rules: &LabelRules) -> Vec<Notice> {
     let differing = unused_replica_labels(rules).filter(|name| differ_in(parts, name));
     differing.map(|label| Notice::NotDeduplicated { label: label.to_owned() }).collect()

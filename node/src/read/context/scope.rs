@@ -1,4 +1,4 @@
-//! A reader's scope in messages between nodes.
+//! Encodes matcher operators for calls between nodes, and finds the tenant that pays for a call.
 
 use proto::rpc::LabelMatcher;
 use proto::{MatchOp, TenantName};
@@ -6,14 +6,13 @@ use proto::{MatchOp, TenantName};
 pub use crate::scope::TenantScope;
 use crate::tenants::fair_budget::Payer;
 
-/// Who pays for the read of a peer with these matchers on the tenant. The last one is the scope's
-/// own, so that no query can make another tenant pay.
+/// The tenant that is charged for a peer's read. Only the last tenant matcher counts: it comes from
+/// the reader's scope, so a query cannot charge another tenant.
 pub(crate) fn payer_of(tenants: &[LabelMatcher]) -> Payer {
     let last = tenants.last().filter(|last| op_of(last.op) == Some(MatchOp::Equal))?;
     TenantName::new(&last.value).ok()
 }
 
-/// The number that stands for an operator in messages between nodes.
 pub(crate) fn op_number(op: MatchOp) -> u32 {
     match op {
         MatchOp::Equal => 0,
@@ -23,7 +22,6 @@ pub(crate) fn op_number(op: MatchOp) -> u32 {
     }
 }
 
-/// The inverse of [`op_number`].
 pub(crate) fn op_of(number: u32) -> Option<MatchOp> {
     [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex]
         .get(usize::try_from(number).ok()?)

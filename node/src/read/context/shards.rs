@@ -1,4 +1,4 @@
-//! Limits the reads of one part of a query to some shards of series.
+//! Restricts one part of a distributed query to some shards of the series (ADR 0036).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::codes::Code;
 pub(crate) const SERIES_MAY_MERGE: &str = "series on different nodes may have to be merged, because \
     of a custom replica label, a sent tenant label or an external label";
 
-/// The shards that one read of a leg is about, and what is known about their replicas.
+/// The shards that one read covers, and what the coordinator knows about their replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ShardShare {
     pub shards: Shards,
@@ -23,8 +23,8 @@ pub(crate) struct ShardShare {
     pub empty: BTreeMap<NodeId, Empty>,
 }
 
-/// A node's response that it has no series of the leg in these shards. It was given after the query
-/// began, so it counts as the response to a select.
+/// A node's report that it has no matching series in these shards. The report is newer than the
+/// start of the query, so it counts as that node's response to a select.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Empty {
     pub completeness: Completeness,
@@ -46,12 +46,13 @@ impl Sharded {
         Sharded { filter: ShardFilter::new(shards, cluster_seed), copies, empty }
     }
 
-    /// A merged block gives its series other labels, and nodes learn of it at different times.
+    /// Fails if the selection reads a merged block in place of local blocks. That block gives its
+    /// series other labels, and nodes learn of it at different times.
     pub(crate) fn check_selection(&self, selection: &Selection) -> Result<(), ReadError> {
         if selection.except_blocks.is_empty() { Ok(()) } else { Err(may_merge()) }
     }
 
-    /// Fails if one of these series may show with the same labels as one with another key.
+    /// Fails if a series may show with the same labels as a series with another shard key.
     pub(crate) fn check_labels(
         &self,
         parts: &[PackedSeries],
@@ -67,7 +68,7 @@ impl Sharded {
     }
 }
 
-/// Whether a stored series with this label may show like one without it, which has another key.
+/// Whether a series with this label may show like a series without it, whose shard key differs.
 fn merges(name: &str, value: &str, tenant: &str, rules: &LabelRules) -> bool {
     if name == rules.tenant_label {
         return match rules.hides_tenant {

@@ -34,14 +34,14 @@ pub struct Sources {
     pub remote: Arc<dyn RemoteReplicas>,
     /// The bucket, if this node reads it.
     pub bucket: Option<Arc<dyn BucketReader>>,
-    /// The last answer needed the bucket for samples before this time, milliseconds. The next one
-    /// asks the bucket for as much at once, without waiting for the nodes.
+    /// The last read needed the bucket for samples before this time. The next read uses it as a
+    /// guess, so that it can query the bucket without waiting for the nodes.
     pub bucket_until_ms: Arc<AtomicI64>,
     /// The cluster's rings and members.
     pub views: Arc<dyn Views>,
 }
 
-/// What readers may know of the sources. Only `fetch/replicas.rs` reads their data.
+/// Only `fetch/replicas.rs` and its modules read the sources' data. Other code uses these methods.
 impl Sources {
     pub(crate) fn workers(&self) -> Workers {
         self.local.workers()
@@ -88,10 +88,10 @@ impl TimeRange {
     }
 }
 
-/// Whether a replica's answer counts towards completeness.
+/// Whether a replica's response counts towards a complete result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Completeness {
-    /// Whether the answer has everything that this replica acknowledged.
+    /// Whether the response has everything that this replica acknowledged.
     pub complete: bool,
     /// Why it may lack something; "" if it is complete.
     pub reason: String,
@@ -107,7 +107,7 @@ impl Completeness {
         Completeness { complete: true, reason: String::new(), kept_since_ms: i64::MIN }
     }
 
-    /// Combines two answers: complete only if both are.
+    /// Combines two responses: the result is complete only if both are.
     pub fn and(self, other: Completeness) -> Completeness {
         let kept_since_ms = self.kept_since_ms.max(other.kept_since_ms);
         let worse = if self.complete { other } else { self };
@@ -120,8 +120,8 @@ impl Completeness {
     }
 }
 
-/// A share of the bucket's blocks: those that begin within these times. Blocks that may have
-/// samples which are on no node's disk belong to the share that begins at `i64::MIN`.
+/// A subset of the bucket's blocks: the blocks that begin in `from_ms..until_ms`. Blocks that may
+/// have samples which are on no node's disk belong to the share that begins at `i64::MIN`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BucketShare {
     /// First time, milliseconds since the Unix epoch.
@@ -151,7 +151,7 @@ pub struct FamilyMetadata {
 }
 
 impl FamilyMetadata {
-    /// Bytes of memory that it takes.
+    /// Its size in memory.
     pub fn bytes(&self) -> u64 {
         let MetadataEntry { family, help, unit, .. } = &self.entry;
         (size_of::<FamilyMetadata>() + family.len() + help.len() + unit.len()) as u64
@@ -166,11 +166,11 @@ pub struct MetadataSelection {
     pub tenants: Vec<Matcher>,
     /// Only this metric family.
     pub family: Option<String>,
-    /// Only what comes after this tenant and family.
+    /// Pagination cursor: only entries after this tenant and family.
     pub after: Option<(String, String)>,
-    /// A page may end once it has so many bytes.
+    /// A page may end once it reaches this size.
     pub page_bytes: u64,
-    /// Pays for each entry before it is copied.
+    /// Each entry is charged to this budget before it is copied.
     pub budget: Option<Arc<Budget>>,
 }
 
@@ -189,7 +189,7 @@ impl MetadataSelection {
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct MetadataPage {
-    /// The entries. There may be some that the selection does not ask for.
+    /// The entries. They may include some that the selection does not match.
     pub families: Vec<FamilyMetadata>,
     /// Whether more entries come after the last one.
     pub has_more: bool,
@@ -209,7 +209,7 @@ pub struct LocalSeries {
 pub trait LocalReplica: Send + Sync {
     /// Selected series, within the selection's budget.
     fn select(&self, selection: &Selection) -> Result<LocalSeries, StorageError>;
-    /// Those of the selected series that a filter lets through.
+    /// Like `select`, but only the series in the filter's shards.
     fn select_shards(
         &self,
         selection: &Selection,
@@ -247,18 +247,18 @@ pub trait LocalReplica: Send + Sync {
     ) -> Result<HeadPage, StorageError> {
         Err(StorageError::Invalid(NO_HEAD_PAGES.to_owned()))
     }
-    /// The labels of this node that its answers show on all series, those of peers included.
+    /// This node's external labels. Its results show them on all series, even those of peers.
     fn external_labels(&self) -> BTreeMap<String, String> {
         BTreeMap::new()
     }
     /// Series and samples of each tenant.
     fn tenant_stats(&self) -> Result<Vec<TenantStats>, StorageError>;
-    /// Whether answers over these times count. Ask before a read, as a replay may end during it,
-    /// and again after it, as the read may find damage.
+    /// Whether a read of these times is complete. Call it before the read, as a replay may end
+    /// during it, and again afterwards, as the read may find damage.
     fn completeness(&self, times: TimeRange) -> Completeness;
     /// The pool for the calls above.
     fn blocking(&self) -> Blocking;
-    /// Threads for one such call, and for merging the answers.
+    /// Threads for one such call, and for merging the responses.
     fn workers(&self) -> Workers;
 }
 
@@ -295,8 +295,8 @@ pub trait RemoteReplicas: Send + Sync {
         let (families, completeness) = self.metadata(node, &selection.tenants).await?;
         Ok((MetadataPage { families, has_more: false }, completeness))
     }
-    /// The latest time of a sample that a node, also this one, may have held before its last
-    /// restart. It is up to date once the node has responded.
+    /// The latest sample time that a node (this one included) may have held before its last
+    /// restart. The value is up to date once the node has responded.
     fn restarted_ms(&self, _node: NodeId) -> i64 {
         i64::MIN
     }
@@ -315,14 +315,14 @@ pub trait RemoteReplicas: Send + Sync {
 /// The bucket's blocks.
 #[async_trait]
 pub trait BucketReader: Send + Sync {
-    /// Rises whenever blocks come or go. Two reads add up only if they have the same version: a
-    /// compactor may have moved samples from the blocks of one to those of the other.
+    /// Increases whenever blocks are added or removed. Two reads can be combined only if they saw
+    /// the same version: a compaction may have moved samples from one read's blocks to the other's.
     fn version(&self) -> u64;
-    /// The cluster time of the list of blocks, and a digest that is equal for equal blocks.
+    /// The cluster time of the bucket listing, and a digest of its set of blocks.
     fn list_version(&self) -> (i64, u64) {
         (0, 0)
     }
-    /// Whether lists of other nodes were missing lately: this may be a copy of their bucket.
+    /// Whether other nodes' lists were missing recently: this may be a copy of their bucket.
     fn has_lost_list(&self) -> bool {
         false
     }
@@ -334,11 +334,11 @@ pub trait BucketReader: Send + Sync {
     fn unrestored_cluster(&self) -> Option<String> {
         None
     }
-    /// The pool that polls a read of this share, if the read may compute for long.
+    /// The pool on which to poll a read of this share, if the read may use much CPU.
     fn pool(&self, _selection: &Selection, _share: BucketShare) -> Option<Blocking> {
         None
     }
-    /// The times of the blocks that a read of this share has to read, if there are any.
+    /// The time range of the share's blocks that the selection needs; `None` if it needs none.
     fn times_of(&self, _selection: &Selection, _share: BucketShare) -> Option<TimeRange> {
         None
     }
@@ -374,13 +374,13 @@ pub trait BucketReader: Send + Sync {
 pub struct RingReplicas {
     /// Its name.
     pub name: String,
-    /// Copies that an acknowledged write has at least (W).
+    /// The minimum number of copies of an acknowledged write (W).
     pub ack_copies: usize,
     /// All nodes that may hold its samples.
     pub nodes: BTreeSet<NodeId>,
-    /// Those of them whose disks count as gone: they are not asked.
+    /// The nodes whose disks count as lost. Reads do not query them.
     pub lost: BTreeSet<NodeId>,
-    /// For each removed replica the last time of a sample that it may have had, the newest first.
+    /// For each removed replica, the latest sample time that it may have held; newest first.
     pub removed_ms: Vec<i64>,
     /// Acknowledged samples that may be gone.
     pub loss: Option<Loss>,
@@ -406,7 +406,7 @@ impl RingReplicas {
 pub struct ReadView {
     /// This node.
     pub own: NodeId,
-    /// Whether this node has a lease. Without one it may not know all replicas, so no answer is
+    /// Whether this node has a lease. Without one it may not know all replicas, so no result is
     /// complete.
     pub is_lease_valid: bool,
     /// All rings.
@@ -418,7 +418,7 @@ pub struct ReadView {
 }
 
 impl ReadView {
-    /// All other nodes that are asked for samples.
+    /// The other nodes that a read may query: all replicas whose disks are not lost.
     pub fn remote_replicas(&self) -> BTreeSet<NodeId> {
         let all = self.rings.iter().flat_map(|ring| ring.nodes.difference(&ring.lost).copied());
         all.filter(|node| *node != self.own).collect()
@@ -436,23 +436,23 @@ impl ReadView {
 pub struct TenantView {
     /// A hashring appears once for each set of nodes that these tenants live on.
     pub view: ReadView,
-    /// The failure domains that held at that moment.
+    /// The failure domains (nodes or zones) at the time of the view.
     pub domains: Domains,
     /// Whether a hashring appears with only some of its nodes.
     pub is_narrowed: bool,
-    /// The nodes that own the series of placed tenants. Their other nodes hold little.
+    /// For tenants that are placed on some nodes, the shard owners. Their other nodes hold little.
     pub owners: BTreeSet<NodeId>,
 }
 
-/// Gives the current view.
+/// Gives reads access to the current cluster state.
 pub trait Views: Send + Sync {
     /// The current view.
     fn view(&self) -> ReadView;
-    /// The same for a read of these times.
+    /// The current view for a read of these times.
     fn view_of(&self, _times: TimeRange) -> ReadView {
         self.view()
     }
-    /// The same for a read of the tenants that the matchers select.
+    /// The current view for a read of these times, and of the tenants that the matchers select.
     fn view_for(&self, times: TimeRange, _tenants: &[Matcher]) -> TenantView {
         let (domains, owners) = Default::default();
         TenantView { view: self.view_of(times), domains, is_narrowed: false, owners }
@@ -465,7 +465,7 @@ pub trait Views: Send + Sync {
     fn deleted_tenants(&self) -> Vec<String> {
         Vec::new()
     }
-    /// The tenants of which a node has only deleted samples; `None` is this node.
+    /// The deleted tenants whose old samples a node still has to clear; `None` is this node.
     fn tenants_to_clear(&self, _node: Option<NodeId>) -> Vec<String> {
         Vec::new()
     }
@@ -478,11 +478,11 @@ pub trait Views: Send + Sync {
     fn state(&self) -> Option<Arc<cluster::ClusterState>> {
         None
     }
-    /// When the last correction of some of these times of a tenant took effect.
+    /// When the tenant's last correction that overlaps these times took effect.
     fn corrected_ms(&self, _tenant: &TenantName, _times: TimeRange) -> Option<i64> {
         None
     }
-    /// Whether all nodes can be asked for exemplars. Until then none are stored.
+    /// Whether all nodes support exemplar queries. Until they do, no exemplars are stored.
     fn stores_exemplars(&self) -> bool {
         true
     }
@@ -490,8 +490,8 @@ pub trait Views: Send + Sync {
     fn has_bucket(&self) -> bool {
         false
     }
-    /// The nodes with accepted damage that no shared bucket makes up for, each with the time before
-    /// which its samples have expired.
+    /// The nodes whose data loss an operator has accepted and no shared bucket makes up for, each
+    /// with the time before which its samples have expired.
     fn accepted_damage(&self) -> BTreeMap<NodeId, i64> {
         BTreeMap::new()
     }
@@ -504,15 +504,15 @@ pub trait Views: Send + Sync {
     fn is_switching(&self, _tenants: &[Matcher], _end_ms: i64, _within: Duration) -> bool {
         false
     }
-    /// Why the time of a query that names none may be wrong.
+    /// Why the default evaluation time of a query ("now") may be wrong.
     fn why_time_is_uncertain(&self) -> Option<String> {
         None
     }
-    /// Whether this node leaves the cluster, or has left it.
+    /// Whether this node is leaving the cluster, or has left it.
     fn is_drained(&self) -> bool {
         false
     }
-    /// Whether this process has had a lease. Until then its state may lack any deletion.
+    /// Whether this process has ever had a lease. Until then its state may miss deletions.
     fn has_caught_up(&self) -> bool {
         true
     }

@@ -1,4 +1,4 @@
-//! Keeps deleted tenants out of what the sources are asked for.
+//! Excludes deleted tenants from the selections that go to the sources.
 
 use std::borrow::Cow;
 
@@ -17,7 +17,7 @@ fn includes(matcher: &Matcher, own: &Matcher) -> bool {
 }
 
 impl ReadContext {
-    /// Splits matchers as the reader's scope does, without the tenants that are being deleted.
+    /// Splits matchers into tenant matchers and label matchers, and excludes deleted tenants.
     pub(crate) fn split(&self, matchers: &[Matcher]) -> (Vec<Matcher>, Vec<Matcher>) {
         let tenant_label = &self.request.labels.tenant_label;
         let (tenants, labels) = match self.request.implied_tenant() {
@@ -32,13 +32,13 @@ impl ReadContext {
         (self.without(self.sources.views.deleted_tenants(), tenants), labels)
     }
 
-    /// The matchers on the tenant for one node; `None` is this one. A node that was away may still
-    /// have a tenant whose name is in use again.
+    /// The tenant matchers for one node; `None` is this node. A node that was down may still have
+    /// the samples of a deleted tenant whose name is in use again.
     pub(crate) fn tenants_at(&self, node: Option<NodeId>, tenants: &[Matcher]) -> Vec<Matcher> {
         self.without(self.sources.views.tenants_to_clear(node), tenants.to_vec())
     }
 
-    /// The same for a selection.
+    /// Applies [`Self::tenants_at`] to a selection.
     pub(crate) fn selection_at<'s>(
         &self,
         node: Option<NodeId>,
@@ -52,7 +52,7 @@ impl ReadContext {
         Cow::Owned(Selection { tenants, ..selection.clone() })
     }
 
-    /// The new matchers go first: the last one says who pays for a read.
+    /// Excludes the `hidden` tenants. Their matchers go first, as the last one names the payer.
     pub(crate) fn without(&self, hidden: Vec<String>, mut tenants: Vec<Matcher>) -> Vec<Matcher> {
         let others = hidden.iter().map(|tenant| {
             Matcher::new(&self.request.labels.tenant_label, MatchOp::NotEqual, tenant)

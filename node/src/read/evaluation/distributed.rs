@@ -1,5 +1,5 @@
-//! Has several nodes evaluate a large query: aggregations where their series are, and history in
-//! pieces of time. See ADR 0036.
+//! Evaluates a large query on several nodes (ADR 0036). Each node gets *parts*: some shards of a
+//! *leg* (an aggregation over one selector), or a *piece* (a range of steps) that reads the bucket.
 //!
 //! Each part is an ordinary read that must be complete. A part that fails on another node is
 //! repeated on this one. If that fails too, the query is evaluated as if it were not distributed.
@@ -36,9 +36,8 @@ pub(crate) use evaluator::{EvaluateStream, Evaluator, evaluate};
 const SMALL_BYTES_MAX: u64 = 2 << 20;
 /// How long a query stays on one node after it could not be distributed.
 const RETRY_AFTER: Duration = Duration::from_secs(30);
-/// With less time than this, a query's failure says nothing about others with its text.
+/// A failure is not remembered if the query had less time than this.
 const TIMEOUT_MIN: Duration = Duration::from_secs(5);
-/// Most queries whose last outcome is remembered.
 const REMEMBERED_MAX: usize = 1 << 16;
 
 const DISABLED: &str = "--query.distributed is off";
@@ -57,7 +56,7 @@ pub(crate) struct PartSender {
     pub outcomes: LastOutcomes,
 }
 
-/// How large queries went the last time, by a hash. Dashboards and rules repeat them.
+/// The last outcome of each large query, by [`key_of`]. Dashboards and rules repeat their queries.
 #[derive(Default)]
 pub(crate) struct LastOutcomes(Mutex<BTreeMap<u64, LastOutcome>>);
 
@@ -87,7 +86,7 @@ impl LastOutcomes {
     }
 }
 
-/// Evaluates a query, on several nodes if that pays. `finish` gets the result on the pool.
+/// Evaluates a query, on several nodes if that is worthwhile. `finish` runs on the thread pool.
 pub(crate) async fn run<T: Send + 'static>(
     plan: Plan,
     space: &QuerySpace,
@@ -125,7 +124,7 @@ pub(crate) async fn run<T: Send + 'static>(
             Err(Stopped::Small) => (SMALL, true),
             Err(Stopped::Declined(reason)) => (reason, false),
         };
-    // The same text may be large again for other times.
+    // Do not remember a usually large query as small: it may be large again for other times.
     if was_large && is_small {
         distributor.outcomes.forget(key);
     } else if space.context().deadline > began + TIMEOUT_MIN {
@@ -145,7 +144,7 @@ async fn alone<T: Send + 'static>(
     query.run(space, space.splitting()).await
 }
 
-/// The distributor, or the reason why this query is never distributed.
+/// The [`PartSender`], or the reason why this query cannot be distributed.
 fn distributor_for<'s>(
     plan: &Plan,
     space: &'s QuerySpace,
@@ -177,7 +176,7 @@ fn explain(space: &QuerySpace, reason: Option<&'static str>) {
     }
 }
 
-/// Equal for the queries of one text and the same tenants, if their ranges are about equally long.
+/// Hashes a query's text, tenants and replica labels, and the rough length of its range.
 fn key_of(plan: &Plan, space: &QuerySpace) -> u64 {
     let tenants = BTreeSet::from_iter(space.request().scope.named());
     let range = plan.grid().end_ms().abs_diff(plan.grid().start_ms).checked_ilog2();

@@ -22,11 +22,11 @@ mod senders;
 #[cfg(test)]
 mod tests;
 
-/// Samples so far around the end of a selector tell whether its series is late.
+/// The samples within this distance of a selector's end show whether a series is late.
 pub(crate) const AROUND_MS: i64 = 5 * 60_000;
-/// Most late series that are told apart.
+/// Limit on the late series that are tracked with their own labels.
 const NAMED_MAX: usize = 1 << 16;
-/// Senders repeat a request within this time, so an older gap is permanent.
+/// Senders retry a request within this time, so an older gap is permanent.
 const RETRY_MS_MAX: i64 = 60_000;
 /// Scrapes are early by up to this much.
 const JITTER_MS: i64 = 100;
@@ -34,33 +34,33 @@ const JITTER_MS: i64 = 100;
 /// When the next sample of each series was due, by the hash of its labels.
 pub(crate) type DueTimes = BTreeMap<u64, i64>;
 
-/// What the query of a rule looks for, beside its result.
+/// What a rule's query needs in order to detect late series.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct RuleRead {
     pub time_ms: i64,
-    /// The metrics that its own group writes on time. They are never late.
+    /// The metrics that the rule's own group writes on time. They never count as late.
     pub own: Arc<BTreeSet<String>>,
-    /// Series that earlier evaluations have lacked.
+    /// Series whose samples were missing in earlier evaluations.
     pub watched: Arc<DueTimes>,
 }
 
-/// The series of a query that lack a sample which is due, and whose sender has not moved on.
+/// The series with an overdue sample, and whose sender has not delivered any later data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Late {
-    /// How long before the end of its selector the first of these samples was due.
+    /// How long before the end of its selector the earliest of these samples was due.
     pub lag_ms: i64,
-    /// The labels that all of them have: mostly those of one sender.
+    /// The labels that all late series share, which usually identify one sender.
     pub labels: BTreeMap<String, String>,
-    /// The labels and the lag of each. If they are many, the shared labels and the least lag.
+    /// The labels and lag of each series. If there are too many: the shared labels and least lag.
     pub series: Vec<(Labels, i64)>,
 }
 
 /// How far some series have been delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
-    /// The newest value of any of them. The stale marker of an HA pair may lie in the future.
+    /// The time of the newest value. Stale markers do not count: an HA pair's may be in the future.
     pub newest_ms: Option<i64>,
-    /// The latest time at which one of them lacks a sample.
+    /// The latest time at which a missing sample was due.
     pub due_ms: Option<i64>,
 }
 
@@ -71,15 +71,14 @@ impl Progress {
     }
 }
 
-/// How far the data of a query is complete.
+/// Which input samples of a rule's query have arrived, and which are overdue.
 #[derive(Debug, Default)]
 pub(crate) struct Punctuality {
-    /// By the name of each metric.
     pub metrics: BTreeMap<String, Progress>,
     /// The series that are overdue, except in selectors with a long offset.
     pub missing: DueTimes,
-    /// The watched series that are back, with the time of their next value. It is `None` if they
-    /// have ended with a stale marker.
+    /// The watched series that have returned, with the time of their next value, or `None` if they
+    /// ended with a stale marker.
     pub returned: BTreeMap<u64, Option<i64>>,
     /// The series that lack samples at the query's time, but have later ones.
     pub outages: BTreeMap<u64, Range<i64>>,
@@ -87,12 +86,12 @@ pub(crate) struct Punctuality {
     pub late: Option<Late>,
     /// The number of recent values up to the query's time. It grows while a backlog arrives.
     pub values: usize,
-    /// The latest time in the last minute at which a series lacks a sample, and has later ones.
+    /// The latest time in the last minute at which a series lacks a sample but has later ones.
     pub gap_ms: Option<i64>,
-    /// Whether such a series lacks its newest sample. Replicas are read at different moments, so
-    /// a read may see one request and miss the one before it.
+    /// Whether such a gap extends past the selector's end. Replicas are read at different moments,
+    /// so a read may see one write request and miss the one before it.
     pub has_gap: bool,
-    /// Whether too few sources answered.
+    /// Whether too few sources responded.
     pub is_partial: bool,
 }
 
@@ -102,7 +101,7 @@ impl Punctuality {
     }
 }
 
-/// A series that lacks a sample.
+/// A series with an overdue sample.
 #[derive(Clone, Serialize, Deserialize)]
 struct Silent {
     /// `None` beyond [`NAMED_MAX`] series.
@@ -115,13 +114,13 @@ struct Silent {
     lag_ms: i64,
 }
 
-/// What the pieces of a query have shown about its senders. A series and the proof that its sender
-/// has moved on may be in different pieces.
+/// What a query has found out about its senders. A large query runs in pieces (ADR 0035), and a
+/// series may be in another piece than the proof that its sender has delivered later data.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Evidence {
     metrics: BTreeMap<String, Progress>,
     silent: Vec<Silent>,
-    /// The labels that all silent series without labels of their own have.
+    /// The labels shared by the overdue series beyond [`NAMED_MAX`].
     unnamed: Option<BTreeMap<String, String>>,
     senders: Senders,
     returned: BTreeMap<u64, Option<i64>>,
@@ -136,7 +135,7 @@ pub(crate) struct Evidence {
 }
 
 impl Evidence {
-    /// Adds a whole query or a piece.
+    /// Adds the series that a whole query or one piece has selected.
     pub(crate) fn add(
         &mut self,
         plan: &Plan,
@@ -188,7 +187,7 @@ impl Evidence {
         {
             let at = columns.timestamps.partition_point(|ms| *ms < missed_ms - JITTER_MS);
             let value_ms = (!is_stale(columns.values[at])).then_some(columns.timestamps[at]);
-            // One more sample of a series that has ended is that of the pair's other server.
+            // A lone further sample of an ended series comes from the HA pair's other server.
             let is_old = due_ms.is_some() || columns.len() == 1 && end_ms - last_ms > AROUND_MS / 2;
             let has_ended = value_ms == Some(last_ms) && is_old;
             self.returned.extend((!has_ended).then_some((*hash, value_ms)));
@@ -223,7 +222,6 @@ impl Evidence {
         }
     }
 
-    /// Adds what other pieces have shown.
     pub(crate) fn merge(&mut self, other: Evidence) {
         other.metrics.iter().for_each(|(metric, more)| self.add_progress(metric, *more));
         self.returned.extend(other.returned);
@@ -252,7 +250,7 @@ impl Evidence {
         None
     }
 
-    /// About how much memory it takes, without labels.
+    /// Approximate memory use, without labels.
     pub(crate) fn bytes(&self) -> usize {
         self.senders.bytes() + size_of_val(self.silent.as_slice())
     }
@@ -287,8 +285,8 @@ impl Evidence {
     }
 }
 
-/// The last gap shortly before `end_ms`: from when a sample was due, judging by the two before it,
-/// to the next one.
+/// The last gap shortly before `end_ms`, from the time when a sample was due to the next sample.
+/// The two samples before the gap give the interval.
 fn gap_at(columns: &Columns, end_ms: i64) -> Option<Range<i64>> {
     let each = columns.timestamps.array_windows().zip(columns.values.array_windows()).rev();
     let mut recent = each.take_while(|([_, _, next_ms], _)| *next_ms > end_ms - RETRY_MS_MAX);
@@ -300,7 +298,7 @@ fn gap_at(columns: &Columns, end_ms: i64) -> Option<Range<i64>> {
     })
 }
 
-/// If several samples are missing around `end_ms`: from when the first was due, to the next one.
+/// A gap of several samples around `end_ms`, from the first due time to the next sample.
 fn outage_at(columns: &Columns, end_ms: i64) -> Option<Range<i64>> {
     let next = columns.timestamps.partition_point(|ms| *ms <= end_ms);
     let next_ms = *columns.timestamps.get(next)?;
@@ -310,7 +308,7 @@ fn outage_at(columns: &Columns, end_ms: i64) -> Option<Range<i64>> {
     (due_ms <= end_ms && next_ms - due_ms > 2 * interval_ms).then_some(due_ms..next_ms)
 }
 
-/// Passes the labels of each series, its samples around the end of its selector, and that end.
+/// Calls `visit` with each series' labels, its samples around its selector's end, and that end.
 fn each_series<'s>(
     plan: &Plan,
     selected: &'s Selected,
@@ -332,8 +330,8 @@ fn each_series<'s>(
     Ok(())
 }
 
-/// After a failed scrape of one server, a series of an HA pair gets a stale marker for the time at
-/// which the other server would be overdue. It has not ended: real markers replace the next sample.
+/// Removes a synthetic stale marker. After one server of an HA pair fails a scrape, the series gets
+/// one for the time when the other would be overdue. A real marker replaces the next sample.
 pub(crate) fn drop_presumed_end(columns: &mut Columns) {
     if let [.., value, marker] = columns.values[..]
         && let [.., value_ms, marker_ms] = columns.timestamps[..]
@@ -360,7 +358,7 @@ fn late_of(all: Vec<Silent>, unnamed: Option<BTreeMap<String, String>>) -> Optio
     Some(Late { lag_ms, labels, series })
 }
 
-/// Narrows the labels that all series so far have by those of one more.
+/// Intersects the `shared` labels with the labels of one more series.
 fn keep_shared<'l>(
     shared: &mut Option<BTreeMap<String, String>>,
     pairs: impl Iterator<Item = (&'l str, &'l str)>,
@@ -376,7 +374,7 @@ fn metric_of<'n>(labels: &[PairId], names: &'n Interner) -> &'n str {
     pairs.find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value)
 }
 
-/// The pieces of a query do not share a dictionary, so this hashes the texts.
+/// Hashes the label strings and not their IDs, because each piece has its own dictionary.
 pub(crate) fn hash_of<'l>(pairs: impl Iterator<Item = (&'l str, &'l str)>) -> u64 {
     let mut hasher = FixedHasher::default().build_hasher();
     pairs.for_each(|pair| pair.hash(&mut hasher));
@@ -389,7 +387,7 @@ pub(crate) fn due_ms(columns: &Columns) -> Option<i64> {
     Some(columns.timestamps[last] + interval_ms(columns, last)?)
 }
 
-/// The median of the three distances before a sample. One of them may be a gap, or a switch to the
+/// The median of the three intervals before a sample. One of them may be a gap, or a switch to the
 /// other server of an HA pair.
 pub(crate) fn interval_ms(columns: &Columns, at: usize) -> Option<i64> {
     let Columns { timestamps, values, .. } = columns;

@@ -1,4 +1,4 @@
-//! The reads of a backfill and a takeover. They see series as the queries of rules do.
+//! Reads for rule backfills and takeovers of rule groups. They see series as rule queries do.
 
 use std::collections::BTreeMap;
 
@@ -49,7 +49,7 @@ impl RunningQuery<'_> {
         self.evaluate(text, times, encode).await
     }
 
-    /// When a metric has samples and stale markers; `None` if some of them are downsampled.
+    /// The times of a metric's samples and stale markers; `None` if some are downsampled.
     pub(crate) async fn stored_times(
         &self,
         metric: &str,
@@ -86,7 +86,7 @@ impl RunningQuery<'_> {
         Ok(found.map(|(labels, due_ms)| (hash_of(labels.iter()), due_ms)).collect())
     }
 
-    /// What `look` finds in the samples of each series; `None` if some are downsampled.
+    /// Calls `look` on each series' samples and collects the results; `None` if any is downsampled.
     pub(crate) async fn inspect<T: Send + 'static>(
         &self,
         matchers: Vec<Matcher>,

@@ -1,4 +1,4 @@
-//! The node as the query engine sees it.
+//! Adapts the read pipeline to the PromQL engine: turns a selector into batches of series.
 
 use std::ops::Range;
 use std::sync::{Arc, Once};
@@ -52,7 +52,7 @@ pub(crate) async fn select_noting(
     Ok((SeriesSet { batches, warnings, infos: Vec::new() }, notices))
 }
 
-/// Whether the downsampled data of a notice spoils the result for this selector.
+/// Returns a further notice if `notice` reports data that is too coarse for this selector.
 fn too_coarse_for(request: &SelectRequest, notice: &Notice) -> Option<Notice> {
     match *notice {
         Notice::Coarser { .. } if request.resolution_max_ms == 0 => Some(Notice::NeedsRaw),
@@ -75,14 +75,13 @@ fn batches(selected: BatchSource) -> Vec<Box<dyn SeriesBatch>> {
         .collect()
 }
 
-/// What the batches of one selector share.
 struct BatchSource {
     merged: MergedSeries,
     resolution_max_ms: i64,
     reading: ReadPurpose,
     slot: Arc<QuerySlot>,
-    /// The slot gets them when samples are first read. Several rules select at once in one slot,
-    /// and the engine also selects just to plan its pieces.
+    /// Passed to the slot when samples are first read, and no earlier: several rules select at once
+    /// in one slot, and the engine also selects just to plan how to split a query.
     notices: Notices,
     noted: Once,
 }

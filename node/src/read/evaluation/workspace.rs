@@ -1,4 +1,5 @@
-//! The sources, memory and threads in which the engine evaluates a query, whole or in pieces.
+//! The sources, memory and threads with which the engine evaluates a query. A query that lacks
+//! memory is split into *pieces* by time or by series, each with its own budget (ADR 0035).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,11 +27,10 @@ use crate::read::context::shards::Sharded;
 use crate::read::context::{Budget, QuerySlot, ReadContext, ReadError, ReaderRequest, TimeRange};
 use crate::read::select::Pipeline;
 
-/// Longest wait for the reads of a piece that has failed. They end at their next allocation.
+/// Time limit for the reads of a failed piece to stop. They stop at their next allocation.
 const ABANDON_WAIT_MAX: Duration = Duration::from_secs(2);
 const ABANDON_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What holds for all pieces of a query.
 #[derive(Clone)]
 pub(crate) struct PieceSettings {
     pub blocking: Blocking,
@@ -38,11 +38,10 @@ pub(crate) struct PieceSettings {
     /// The tenant's `max_fetched_chunk_bytes_per_query`.
     pub fetched_bytes_max: u64,
     pub rule: Option<RuleRead>,
-    /// `None` if it is evaluated on this node alone.
+    /// `None` if the query is evaluated on this node alone.
     pub distributor: Option<Arc<PartSender>>,
 }
 
-/// What the pieces of a query add up to.
 #[derive(Default)]
 pub(crate) struct PieceTotals {
     pub fetched_bytes: u64,
@@ -58,15 +57,15 @@ impl PieceTotals {
     }
 }
 
-/// A query, or one of its pieces.
+/// The engine's [`Workspace`] for a query, or for one of its pieces.
 #[derive(Clone)]
 pub(crate) struct QuerySpace {
     pub pipeline: Arc<Pipeline>,
     pub settings: Arc<PieceSettings>,
     pub totals: Arc<Mutex<PieceTotals>>,
-    /// The bytes that the workspace around it had left.
+    /// The bytes that were available to this workspace when it was created.
     room: u64,
-    /// The budget of the whole query, and the time that it had left.
+    /// The budget of the whole query, and the time that the query had left at its start.
     whole: Arc<Budget>,
     timeout: Duration,
 }
@@ -100,19 +99,19 @@ impl QuerySpace {
         self.settings.splitting
     }
 
-    /// The same space for the query of a rule that watches these series.
+    /// A copy for a rule query that checks whether these missing series have returned.
     pub(crate) fn watching(&self, watched: Arc<DueTimes>) -> QuerySpace {
         let rule = self.settings.rule.clone().map(|rule| RuleRead { watched, ..rule });
         let settings = PieceSettings { rule, ..PieceSettings::clone(&self.settings) };
         QuerySpace { settings: settings.into(), ..self.clone() }
     }
 
-    /// A part that may take at most so many bytes.
+    /// A child workspace that may use at most `bytes_max`.
     pub(crate) fn within(&self, bytes_max: u64) -> QuerySpace {
         self.part_with(self.pipeline.part(self.slot().part(bytes_max)))
     }
 
-    /// A part in which a read fails unless it is complete, and finds only the `sharded` series.
+    /// A child workspace whose reads fail unless complete, and return only the `sharded` series.
     pub(crate) fn strict(&self, sharded: Option<Arc<Sharded>>) -> QuerySpace {
         let mut slot = self.slot().part(u64::MAX);
         slot.sharded = sharded;
@@ -120,8 +119,8 @@ impl QuerySpace {
     }
 
     fn part_with(&self, mut pipeline: Pipeline) -> QuerySpace {
-        // Sources get a share of the time that is left. Near the end they would all be too slow,
-        // and the response would be partial. The query times out instead.
+        // Each source gets a fraction of the remaining time. Near the deadline all would miss it,
+        // and the result would be partial. Renew the deadline, so that the query times out instead.
         pipeline.context.deadline = Instant::now() + self.timeout;
         let room = self.left_bytes().min(pipeline.context.slot.budget.limit());
         QuerySpace { pipeline: pipeline.into(), room, ..self.clone() }
@@ -173,7 +172,7 @@ impl QuerySpace {
     fn selectors_of(&self, request: &SelectRequest) -> (Vec<Vec<proto::Matcher>>, TimeRange) {
         let mut matchers = request.matchers.clone();
         if self.settings.rule.is_some() {
-            // Rules match this label in their own way.
+            // `RuleView` applies matchers on the tenant label itself.
             matchers.retain(|matcher| matcher.name() != self.request().labels.tenant_label);
         }
         (vec![matchers], TimeRange { start_ms: request.start_ms, end_ms: request.end_ms })
@@ -266,7 +265,8 @@ impl Workspace for QuerySpace {
     async fn label_names(&self, request: &SelectRequest) -> Result<BTreeSet<String>, SourceError> {
         let mut names = self.label_values("", request).await?;
         let rules = &self.request().labels;
-        // To a rule, a series with its own tenant's label is a copy of the one without it.
+        // These names are candidates for splitting the query. To a rule, a series that names its
+        // own tenant is a copy of the series without that label, so they must stay together.
         names.retain(|name| self.settings.rule.is_none() || rules.exports_of(name).is_none());
         // The warning that HA pairs count twice needs both servers in one shard.
         names.retain(|name| !unused_replica_labels(rules).any(|unused| unused == name));

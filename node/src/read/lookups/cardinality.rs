@@ -1,7 +1,7 @@
-//! Counts the series in the memory of all nodes by tenant and label.
+//! Counts the series in the heads of all nodes by tenant and label.
 //!
-//! Owners alone cannot count: a series may be on fallbacks or former owners. So all nodes send the
-//! ids and labels of their series in small pages, and a query keeps only the ids and the counts.
+//! Shard owners alone cannot count: a series may be on fallbacks or former owners. So all nodes
+//! send the ids and labels of their series in small pages, and a query keeps only ids and counts.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,10 +18,10 @@ use crate::read::context::{
 use crate::read::evaluation::{QuerierError, RunningQuery};
 use crate::read::select::read_heads;
 
-/// Memory of an id, and of a label or tenant beside its text, in tables that are growing.
+/// Memory per id, and per label or tenant without its text, allowing for hash table growth.
 const ID_BYTES: usize = 56;
 const ENTRY_BYTES: usize = 192;
-/// Each has a bit in [`MatcherSieve`].
+/// Each matcher needs one bit of a `u64` in [`MatcherSieve`].
 const MATCHERS_MAX: usize = 64;
 
 /// A name with its count.
@@ -33,7 +33,7 @@ pub type Count = (String, u64);
 pub struct Cardinality {
     /// Number of series.
     pub series: u64,
-    /// Number of different labels.
+    /// Number of distinct label pairs.
     pub pairs: u64,
     /// Chunks of one copy of each series.
     pub chunks: u64,
@@ -56,18 +56,18 @@ struct SeriesTally {
     /// Only the series that match all of these count.
     matchers: Vec<Matcher>,
     ids: KeyedMap<u128, ()>,
-    /// Series of each label.
+    /// Series count by label pair.
     pairs: KeyedMap<Labels, u64>,
     tenants: BTreeMap<String, u64>,
     chunks: u64,
     times: Option<TimeRange>,
 }
 
-/// What a page adds to a tally.
+/// What a page adds to a tally. It is applied only once the whole page has passed its checks.
 #[derive(Default)]
 struct Addition<'p> {
     ids: Vec<u128>,
-    /// Series of each label of the page.
+    /// New series for each label pair of the page.
     pairs: Vec<u64>,
     tenants: Vec<(&'p str, u64)>,
     chunks: u64,
@@ -78,7 +78,7 @@ struct Addition<'p> {
 struct MatcherSieve {
     /// The matchers that a series without labels fails.
     failed: u64,
-    /// For each label of the page, those whose result it reverses.
+    /// For each label pair of the page, the matchers whose result it flips.
     reversed: Vec<u64>,
 }
 
@@ -105,8 +105,8 @@ impl MatcherSieve {
 }
 
 impl PageSink for SeriesTally {
-    /// Counts the new series of a page. After an error the tally is as it was: another node may
-    /// bring the same series.
+    /// Counts the new series of a page. An error leaves the tally unchanged, because another node
+    /// may still send the same series.
     fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
         let mut new = Addition { pairs: vec![0; page.pairs.len()], ..Addition::default() };
         let sieve = MatcherSieve::of(page, &self.matchers);
@@ -201,12 +201,12 @@ impl SeriesTally {
     }
 }
 
-/// Prometheus stores a text after its length, which takes one byte or four.
+/// Prometheus prefixes a string with its length, in one byte or four.
 fn stored_bytes(text: &str) -> u64 {
     text.len() as u64 + if text.len() < 255 { 1 } else { 4 }
 }
 
-/// The greatest counts, equal ones in order of their names. A name comes in parts.
+/// The `limit` greatest counts, with ties ordered by name. Each name is joined from `N` strings.
 fn greatest<const N: usize>(
     mut counts: Vec<([&str; N], u64)>,
     limit: usize,
@@ -218,7 +218,7 @@ fn greatest<const N: usize>(
     }
     counts.sort_unstable_by_key(|(name, count)| (u64::MAX - count, *name));
     let texts = counts.iter().flat_map(|(name, _)| name).map(|part| part.len());
-    // Once here, and once in the answer.
+    // Each name is held twice: here and in the response.
     budget.take(2 * (texts.sum::<usize>() + counts.len() * size_of::<Count>()) as u64)?;
     Ok(counts.into_iter().map(|(name, count)| (name.concat(), count)).collect())
 }
@@ -229,7 +229,7 @@ impl RunningQuery<'_> {
         self.cardinality_matching(&[], limit).await
     }
 
-    /// The same for those tenants that match the matchers on the tenant label.
+    /// Like [`Self::cardinality`], for the tenants that match. Other matchers are ignored.
     pub(crate) async fn cardinality_of(
         &self,
         matchers: &[Matcher],
@@ -239,7 +239,7 @@ impl RunningQuery<'_> {
         self.read(count(context, context.split(matchers).0, Vec::new(), limit)).await
     }
 
-    /// The same for the series that match all matchers.
+    /// Like [`Self::cardinality`], for the series that match all matchers.
     pub(crate) async fn cardinality_matching(
         &self,
         matchers: &[Matcher],

@@ -6,14 +6,14 @@ use query::{Interner, PairId};
 use crate::read::context::{Budget, ReadError};
 use crate::read::merge::MergedSeries;
 
-/// Room for the end of an answer, so that a large one is not copied for it.
+/// Spare capacity for the end of the response, so that appending it does not reallocate.
 const END_BYTES: usize = 1 << 10;
 
-/// Label sets that share their pairs.
+/// Sorted label sets, with each label pair stored once.
 pub(crate) struct LabelSets {
     merged: MergedSeries,
     names: Interner,
-    /// Numbers of the series, sorted by their labels.
+    /// Indexes into `merged`, sorted by labels.
     order: Vec<usize>,
 }
 
@@ -43,20 +43,20 @@ impl LabelSets {
         self.order.iter().map(|index| self.merged.pairs(*index))
     }
 
-    /// Each set with its own bytes.
+    /// Copies each set into its own [`Labels`].
     pub(crate) fn to_labels(&self, budget: &Budget) -> Result<Vec<Labels>, ReadError> {
         let mut sets = Vec::with_capacity(self.order.len());
         for pairs in self.iter() {
             let set = self.names.labels(pairs);
             let set = set.map_err(|error| ReadError::Damaged(error.to_string()))?;
-            // These sets share nothing, nor does a body that is written from them.
+            // Charge twice: for this copy, and for the response body that is written from it.
             budget.take(2 * (set.as_bytes().len() + size_of::<Labels>()) as u64)?;
             sets.push(set);
         }
         Ok(sets)
     }
 
-    /// Appends them as an array of objects. Each pair is escaped once.
+    /// Appends the sets as a JSON array of objects. Each pair is escaped once.
     pub(crate) fn write_json(&self, budget: &Budget, out: &mut Vec<u8>) -> Result<(), ReadError> {
         let mut members = Vec::new();
         let mut starts = vec![0];

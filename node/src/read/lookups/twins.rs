@@ -1,7 +1,7 @@
-//! Finds the series in the memory of all nodes that differ only in a replica label.
+//! Finds *twins* in the heads of all nodes: series that differ only in a replica label.
 //!
-//! It reads the pages that [`super::cardinality`] counts, and keeps of each tenant the series with
-//! the least hashes. A hash leaves out the replica labels, so twins and copies meet in one entry.
+//! It reads the same pages as [`super::cardinality`], and samples the series with the lowest hashes
+//! of each tenant. The hash omits replica labels, so twins and copies share one entry.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,13 +19,12 @@ mod estimate;
 
 pub(crate) use estimate::{PairLabel, PairSaving};
 
-/// The labels that may name a pair: Mimir's default, and that of the Prometheus Operator.
+/// The labels that may name an HA pair: Mimir's default, and the Prometheus Operator's.
 const PAIR_LABELS: [&str; 2] = ["cluster", "prometheus"];
-/// Most sampled series of a tenant. Beyond that, counts are off by about 2%.
+/// Sample size per tenant. For larger tenants, counts are off by about 2%.
 const SAMPLED_MAX: usize = 4_096;
-/// Most servers that are noted for one series.
 const SERVERS_MAX: usize = 16;
-/// Memory of a sampled series, and of a server or a text beside its bytes.
+/// Memory per sampled series, and overhead per server or string.
 const SERIES_BYTES: usize = 128;
 const ENTRY_BYTES: usize = 48;
 
@@ -34,16 +33,15 @@ const ENTRY_BYTES: usize = 48;
 struct Sampled {
     /// Its values of [`PAIR_LABELS`].
     pair_names: [Option<Arc<str>>; 2],
-    /// The position of a replica label, and its value.
+    /// For each server, the index of its replica label and that label's value.
     servers: Vec<(usize, Arc<str>)>,
     /// Whether it is also stored without a replica label.
     is_unlabeled: bool,
 }
 
-/// The series of a tenant, by hash.
+/// The sampled series of a tenant, by hash.
 type TwinSample = BTreeMap<u64, Sampled>;
 
-/// What a label of a page means here.
 #[derive(Clone, Copy)]
 enum LabelKind<'p> {
     Replica(usize, &'p [u8]),
@@ -95,7 +93,7 @@ impl Sampler {
         ))
     }
 
-    /// Returns the memory that it has taken.
+    /// Returns the bytes of memory that it has added.
     fn add_series(&mut self, tenant: &str, hash: u64, labels: &[LabelKind<'_>]) -> usize {
         let Sampler { tenants, texts, .. } = self;
         let sample = match tenants.get_mut(tenant) {
@@ -132,7 +130,7 @@ impl Sampler {
         bytes + (sample.len() - before) * SERIES_BYTES
     }
 
-    /// Has only the tenants that store some series twice.
+    /// Omits the tenants that have no twins.
     fn estimates(&self) -> BTreeMap<String, PairSaving> {
         let each = self.tenants.iter().filter_map(|(tenant, sample)| {
             Some((tenant.clone(), PairSaving::of(sample, &self.replica_labels)?))

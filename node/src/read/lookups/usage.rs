@@ -14,7 +14,7 @@ use crate::read::evaluation::{QuerierError, RunningQuery};
 use crate::read::select::{read_heads, stored_selections};
 use crate::read::sources::usage::{UsageAmount, UsageQuestion, UsageSums};
 
-/// Memory of a series' id in a table that is growing.
+/// Memory per series id, allowing for hash table growth.
 const ID_BYTES: usize = 56;
 
 /// Counts the series in the heads of all nodes, each once.
@@ -22,7 +22,7 @@ struct ActiveSeries {
     question: UsageQuestion,
     selections: Vec<Selection>,
     ids: KeyedMap<[u64; 2], ()>,
-    /// The ids are freed before the blocks are read.
+    /// A separate budget, because the ids are freed before the blocks are read.
     ids_budget: Budget,
     sums: UsageSums,
 }
@@ -78,7 +78,7 @@ impl RunningQuery<'_> {
             ids_budget: budget.part(),
             sums: UsageSums::default(),
         }));
-        // First, because it fails on a node that may not know what is deleted.
+        // Read the heads first, because that fails on a node that may not know what is deleted.
         let warnings = self.read(read_heads(context, &shown.tenants, sink.clone())).await?;
         let active = std::mem::take(&mut sink.lock().sums);
         drop(sink);

@@ -7,7 +7,7 @@ use storage::Selection;
 use crate::read::context::scope::{op_number, op_of};
 use crate::read::context::{Completeness, FamilyMetadata, ReadError};
 
-/// Most matchers in one request of a peer.
+/// Limit on the matchers in one request from a peer.
 pub const MATCHERS_MAX: usize = 10_000;
 
 pub(crate) fn matchers_out(matchers: &[Matcher]) -> Vec<LabelMatcher> {
@@ -21,8 +21,7 @@ pub(crate) fn matchers_out(matchers: &[Matcher]) -> Vec<LabelMatcher> {
         .collect()
 }
 
-/// The matchers of a request. Equal regular expressions are compiled once; as that may take long,
-/// call this on a pool for blocking work.
+/// Decodes matchers, and compiles each distinct regex once. That may be slow, so use the pool.
 pub(crate) fn matchers_in(
     matchers: &[LabelMatcher],
     regexes: &mut Regexes,
@@ -82,7 +81,6 @@ pub(crate) fn metadata_in(family: rpc::TenantMetadata) -> Result<FamilyMetadata,
     Ok(FamilyMetadata { tenant, entry })
 }
 
-/// The question for a peer's series as the peer takes it.
 pub(crate) fn selection_in(
     matchers: &[LabelMatcher],
     tenants: &[LabelMatcher],

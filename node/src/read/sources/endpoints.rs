@@ -1,9 +1,9 @@
-//! Other stores as sources of a read: Thanos' sidecars, Receive, Store Gateway and Query, and other
-//! granary clusters. See ADR 0048.
+//! Reads *endpoints*: external stores that speak the StoreAPI, such as Thanos' sidecars, Receive,
+//! Store Gateway and Query, and other granary clusters. See ADR 0048.
 //!
-//! [`file`] says which there are, [`discovery`] finds their addresses, and [`store`] watches each
-//! one. [`matching`] decides which a read needs, [`reading`] calls them, and [`unpacking`] checks
-//! what they send.
+//! [`file`] parses the configured *entries*, [`discovery`] resolves each entry to its *stores* (one
+//! per address), and [`store`] watches each store. [`matching`] decides which stores a read needs,
+//! [`reading`] calls them, and [`unpacking`] checks their responses.
 
 mod announced;
 mod calls;
@@ -38,13 +38,12 @@ pub(crate) use reading::Reachable;
 use store::Remembered;
 pub(crate) use store::{CLUSTER_KEY, Store, TENANT_LABEL_KEY};
 
-/// How often what the stores announce is saved, if it has changed.
+/// How often the stores' announcements are saved, if they have changed.
 const SAVE_EVERY: Duration = Duration::from_secs(1);
 
-/// By the address of the entry, and then by that of the store.
+/// The last announcements, by the address of the entry and then of the store.
 type Memory = BTreeMap<String, BTreeMap<String, Remembered>>;
 
-/// What all stores of a node share.
 struct Surroundings {
     dial: Arc<dyn Dial>,
     listen: Arc<dyn Listen>,
@@ -62,14 +61,13 @@ impl Surroundings {
     }
 }
 
-/// The other stores that a node reads.
 pub(crate) struct Endpoints {
     around: Arc<Surroundings>,
     entries: RwLock<Vec<FoundStores>>,
 }
 
 impl Endpoints {
-    /// They are kept current until the task is dropped.
+    /// Spawns a task that follows configuration changes and saves the announcements.
     pub(crate) async fn start(
         config: &Config,
         env: &Env,
@@ -98,7 +96,7 @@ impl Endpoints {
         endpoints.follow(&changes.borrow_and_update(), &memory);
         let own = endpoints.clone();
         tasks.spawn(async move {
-            // The channel ends with the file.
+            // Keep the file alive: it owns the sender of `changes`.
             let _file = file;
             loop {
                 let has_changed = timeout(SAVE_EVERY, changes.changed()).await.is_ok();
@@ -114,7 +112,7 @@ impl Endpoints {
         endpoints
     }
 
-    /// An entry that has not changed keeps its connections.
+    /// Applies a new configuration. An unchanged entry keeps its connections.
     fn follow(&self, wanted: &[Arc<EndpointEntry>], memory: &Memory) {
         let mut entries = self.entries.write();
         let mut before = std::mem::take(&mut *entries);
@@ -139,7 +137,7 @@ impl Endpoints {
         self.entries.read().iter().flat_map(FoundStores::stores).collect()
     }
 
-    /// The stores that may have downsampled data of a tenant. They do not say if that is all.
+    /// The stores that may have downsampled data of a tenant. They may have raw data too.
     pub(crate) fn gateways_of(&self, tenant: Option<&TenantName>) -> Vec<String> {
         let found = self.stores().into_iter().filter(|store| {
             let announced = store.remembered().map(|it| it.announced);
@@ -155,8 +153,8 @@ impl Endpoints {
     }
 }
 
-/// What the stores have announced, for a start while they are down. Without the file, more queries
-/// get a warning.
+/// The file with the last announcements. After a restart, it lets queries skip a store that is down
+/// but irrelevant, instead of warning about it.
 struct Saved {
     env: Env,
     path: PathBuf,

@@ -1,4 +1,4 @@
-//! The labels of the series in a head, in small pages that have each label once.
+//! Lists the labels of a head's series in small pages. A page stores each label pair once.
 
 use bytes::Bytes;
 use proto::rpc::{HeadGroup, HeadPage, HeadPosition};
@@ -8,9 +8,8 @@ use storage::Selection;
 use storage::erase::TenantTombstones;
 use storage::head::{Head, ScanPosition, ScannedSeries};
 
-/// A page ends once it takes so much memory.
 const PAGE_BYTES: usize = 1 << 20;
-/// Memory of a series, and of a label or group beside its text.
+/// Memory per series, and overhead per label or group.
 const SERIES_BYTES: usize = 24;
 const ENTRY_BYTES: usize = 128;
 
@@ -32,7 +31,7 @@ impl PageBuilder {
         });
         group.ids.extend([series.id.0 as u64, (series.id.0 >> 64) as u64]);
         group.chunks.push(series.chunks);
-        // Neighbours share most labels, so the one at the same position saves most lookups.
+        // Neighbours share most labels, so first try the previous series' label at this position.
         let previous = group.lengths.last().map_or(0, |length| *length as usize);
         for pair in series.pairs {
             let near = group.pairs.get(group.pairs.len() - previous).copied();

@@ -1,4 +1,4 @@
-//! A local replica whose node shows its external labels on all series.
+//! Wraps a [`LocalReplica`] to add the node's external labels, which results show on all series.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::read::context::{
     TimeRange,
 };
 
-/// The name of the label that nodes have by default.
+/// The external label that identifies a node by default.
 const NODE_LABEL: &str = "receive_replica";
 
 pub(crate) struct LabeledReplica {
@@ -27,7 +27,7 @@ pub(crate) struct LabeledReplica {
 }
 
 impl LabeledReplica {
-    /// Leaves out the labels that tell nodes apart: every node must give the same answer.
+    /// Omits the labels that tell nodes apart: every node must return the same result.
     pub(crate) fn new(replica: Arc<dyn LocalReplica>, config: &NodeConfig) -> LabeledReplica {
         let mut labels = config.external_labels.clone();
         labels.retain(|name, value| {

@@ -27,15 +27,14 @@ use crate::read::context::{
 /// One thread finds this many series before others help: starting a thread costs as much as reading
 /// some hundred series.
 const FOUND_ALONE_MAX: usize = 512;
-/// Series that are worth another thread after that.
+/// After that, one thread is used per this many expected series.
 const THREAD_SERIES: usize = 8_192;
-/// The same as [`FOUND_ALONE_MAX`] for blocks.
+/// One thread reads this many bytes of blocks before others help.
 const READ_ALONE_BYTES_MAX: usize = 512 << 10;
-/// What the lookups in a block count as, however little it gives.
+/// The fixed cost of a block's index lookups, in bytes.
 const BLOCK_BYTES: usize = 8 << 10;
 
-/// Head and blocks of this node. It is made after the replay, so it never answers from a part of
-/// the head.
+/// This node's head and blocks. It is created after the WAL replay, so the head is never partial.
 pub struct StorageReplica {
     head: Arc<Head>,
     blocks: Arc<LocalBlocks>,
@@ -43,12 +42,11 @@ pub struct StorageReplica {
     tenant_label: String,
     blocking: Blocking,
     workers: Workers,
-    /// Says which series are deleted.
     views: Option<Arc<dyn Views>>,
     why_old: WhyOld,
 }
 
-/// Says why the disk may lack samples without knowing it, if it may.
+/// Returns a reason if the disk may be an old copy that lacks samples without knowing it.
 pub(crate) type WhyOld = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 impl StorageReplica {
@@ -77,17 +75,17 @@ impl StorageReplica {
         }
     }
 
-    /// Its responses count as incomplete while there is such a reason.
+    /// Makes responses count as incomplete while `why_old` returns a reason.
     pub(crate) fn unless_old(self, why_old: WhyOld) -> StorageReplica {
         StorageReplica { why_old, ..self }
     }
 
-    /// Leaves deleted series out of the pages of the head. Readers hide them from all else.
+    /// Omits deleted series from head pages. For all other reads, the pipeline hides them.
     pub(crate) fn hiding(self, views: Arc<dyn Views>) -> StorageReplica {
         StorageReplica { views: Some(views), ..self }
     }
 
-    /// Reads the head first. Samples that are cut meanwhile are then found twice, and never missed.
+    /// Reads the head first, so samples that move to a block meanwhile are found twice, not missed.
     fn select_within(
         &self,
         selection: &Selection,
@@ -145,8 +143,8 @@ impl StorageReplica {
         }
     }
 
-    /// The selected series of each block that is not damaged. Other threads help once it is much.
-    /// Without chunks, the series of the `head` and of earlier blocks may be missing.
+    /// The selected series of each undamaged block. Large reads use several threads. A read of
+    /// labels only may omit the series that `head` or an earlier block already has.
     fn select_blocks(
         &self,
         selection: &Selection,
@@ -170,7 +168,7 @@ impl StorageReplica {
                 Err(error @ (StorageError::OverBudget { .. } | StorageError::NoMemory)) => {
                     Err(error)
                 }
-                // The last step tells a damaged block from one that was just merged.
+                // `select_others` below tells a damaged block from one that was just merged.
                 Err(_) => Ok(None),
             }
         };
@@ -297,8 +295,8 @@ impl LocalReplica for StorageReplica {
             .collect())
     }
 
-    /// Damage is checked before the time since which the disk has all samples: what is healed
-    /// meanwhile moves that time first.
+    /// Checks for damage before it reads `kept_since_ms`. Healing advances that time before it
+    /// clears the damage, so this order cannot miss both.
     fn completeness(&self, times: TimeRange) -> Completeness {
         if journal::planted!("hide-damage") {
             return Completeness::complete();
@@ -336,7 +334,7 @@ impl LocalReplica for StorageReplica {
     }
 }
 
-/// The range of a tenant's families that a selection takes; `None` if it takes none.
+/// The range of a tenant's families that a selection covers, if any.
 fn families_of<'s>(
     tenant: &TenantName,
     selection: &'s MetadataSelection,

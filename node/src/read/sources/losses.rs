@@ -1,4 +1,4 @@
-//! Tells samples that are gone for good from those that are only out of reach.
+//! Distinguishes samples that are lost for good from samples that are only unreachable.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,10 +15,9 @@ const REPORT_DELAY: Duration = Duration::from_secs(3);
 const FORGET_WAIT_MAX: Duration = Duration::from_secs(10);
 const CHECK_EVERY: Duration = Duration::from_millis(100);
 
-/// What has happened to samples of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum LossKind {
-    /// It is on record until an operator accepts it, who may find the disk instead.
+    /// The loss is on record until an operator accepts it or finds the disk.
     Unaccepted,
     /// See [`is_beyond_repair`].
     Final,
@@ -61,7 +60,7 @@ pub(crate) async fn accept(cluster: &Cluster, name: &str) -> cluster::Result<Ans
     let Some(ring) = state.hashrings.get(name).filter(|_| !cluster.has_bucket()) else {
         return cluster.propose(accept).await;
     };
-    // Queries warn before the reports arrive, such as right after a restore.
+    // Wait for the damage reports: queries warn before those arrive, as right after a restore.
     sleep(REPORT_DELAY).await;
     if !is_beyond_repair(cluster, ring) {
         return cluster.propose(accept).await;

@@ -28,8 +28,7 @@ use crate::read::context::{
     QuerySlot, ReadError, RemoteReplicas,
 };
 
-/// Most bytes of series that the thread of a request decodes itself; more would hold up the other
-/// requests of that thread.
+/// Larger messages are decoded on the pool, or they would hold up this thread's other requests.
 const DECODED_AT_ONCE_BYTES_MAX: usize = 32 << 10;
 
 type ClientOf = Box<dyn Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync>;
@@ -60,7 +59,6 @@ impl PeerReplicas {
         }
     }
 
-    /// Shares what the node knows about restarts.
     pub(crate) fn knowing(self, restarts: Arc<Restarts>) -> PeerReplicas {
         PeerReplicas { restarts, ..self }
     }
@@ -74,7 +72,7 @@ impl PeerReplicas {
         (self.client)(node).ok_or_else(no_address)
     }
 
-    /// Makes one call with these selects. Returns their responses, as far as they are whole.
+    /// Sends these selects in one call. Returns only the responses that arrived in full.
     async fn send(
         &self,
         node: NodeId,

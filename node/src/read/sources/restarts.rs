@@ -1,8 +1,8 @@
-//! When nodes last restarted, which says for which times a read may rely on a single copy.
+//! Tracks when nodes last restarted, which determines when a read may rely on a single copy.
 //!
 //! A stopped node can lose samples without noticing: its disk is restored from a snapshot that is
-//! seconds old, or someone deletes a directory. The other copy covers that, so a read skips no
-//! replica on the word of a node that has restarted since the read's first time.
+//! seconds old, or someone deletes a directory. Only the other copy covers that, so a read does not
+//! rely on a node that has restarted since the start of the read's time range.
 
 use std::collections::BTreeMap;
 
@@ -34,14 +34,14 @@ impl Restarts {
         self.0.lock().get(&node).copied().unwrap_or(i64::MIN)
     }
 
-    /// A response to a read that tells the peer about this node.
+    /// Wraps a message in a response whose header reports this node's last restart.
     pub(crate) fn response<T>(&self, own: NodeId, message: T) -> Response<T> {
         let mut response = Response::new(message);
         response.metadata_mut().insert(HEADER, self.last_ms(own).into());
         response
     }
 
-    /// Records what a peer's response says. Older releases say nothing, and are never relied on.
+    /// Records a peer's restart header. Older releases send none, and are never relied on alone.
     pub(crate) fn learn<T>(&self, node: NodeId, response: Response<T>) -> T {
         let header = response.metadata().get(HEADER);
         let last_ms = header.and_then(|value| value.to_str().ok()?.parse().ok());

@@ -10,10 +10,9 @@ use storage::{Selection, StorageError};
 use super::server::judged;
 use crate::read::context::{Completeness, LocalReplica, TimeRange};
 
-/// What a node has by tenant, unless it did not search, and whether it has all of its samples.
+/// A node's matching shards by tenant (`None` if it skipped the search), and its completeness.
 pub(crate) type SearchResult = (Option<BTreeMap<TenantName, Found>>, Completeness);
 
-/// How a node looks for the series of a selection.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct ShardSearch {
     pub cluster_seed: u64,

@@ -1,4 +1,4 @@
-//! Answers the reads of peers from this node's head and blocks. The caller has checked the header.
+//! Serves the reads of peers from this node's head and blocks. The caller has checked the header.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ use messages::Responses;
 
 mod messages;
 
-/// The messages that answer a select.
+/// The messages of the response to a select.
 pub type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectResponse, Status>> + Send>>;
 
 /// Selected series with their chunks as stored, in messages of bounded size. The read keeps its
@@ -41,7 +41,7 @@ pub async fn select(
     select_all(replica, admission, vec![request], None).await
 }
 
-/// The same for several selects of one reader, which share a slot and its memory.
+/// Like [`select`], for several selects of one reader, which share a slot and its memory.
 pub(crate) async fn select_all(
     replica: Arc<dyn LocalReplica>,
     admission: &Admission,
@@ -119,8 +119,8 @@ async fn enter(
     Arc::new(admission.enter(&payer_of(tenants), cpu, bytes_max, Vec::new()).await)
 }
 
-/// Encodes the series of the next message on the pool. On the thread that serves the connection, a
-/// large answer would hold up the writes and reads of all other tenants.
+/// Encodes the next messages on the pool. On the thread that serves the connection, a large
+/// response would hold up the writes and reads of all other tenants.
 async fn next_on(
     blocking: Blocking,
     slot: Arc<QuerySlot>,
@@ -226,8 +226,7 @@ pub(crate) fn names_or_values(
     }
 }
 
-/// Runs `work`, which parses the request and reads the replica, on the replica's pool: both may
-/// take long.
+/// Runs `work` on the replica's pool, because both parsing a request and reading may be slow.
 async fn local<T: Send + 'static>(
     replica: Arc<dyn LocalReplica>,
     slot: Arc<QuerySlot>,

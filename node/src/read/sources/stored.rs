@@ -11,8 +11,8 @@ use ulid::Ulid;
 
 use crate::read::context::{BucketReader, BucketShare, Completeness, ReadError, TimeRange};
 
-/// Describes a block that the list misses during a move. Queries still warn: the block may have
-/// left the disks.
+/// Explains a block that is missing while the cluster moves to another bucket. Queries still warn,
+/// because the nodes may have deleted the block from their disks.
 pub(crate) const NOT_MOVED_YET: &str = "it is not in this node's bucket, and a node that still has \
     it will upload it; if you are moving to another bucket, restart the remaining nodes and repeat \
     the copy";
@@ -21,7 +21,7 @@ pub(crate) const NOT_MOVED_YET: &str = "it is not in this node's bucket, and a n
 /// the nodes' disks.
 pub type StaleList = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
-/// What else a node knows about its list.
+/// What else a node knows about its bucket listing.
 pub(crate) trait ListStanding: Send + Sync {
     /// See [`BucketReader::why_no_queries`].
     fn why_no_queries(&self) -> Option<String>;
@@ -53,7 +53,7 @@ impl StoredBlocks {
         StoredBlocks { standing: Some(standing), ..self }
     }
 
-    /// A stale listing matters only for times that have left the nodes' disks, or were on none.
+    /// A stale listing matters only for times that the nodes have deleted, or never had.
     fn listed(&self, selection: &Selection, share: BucketShare) -> Completeness {
         let is_needed = selection.start_ms < share.until_ms;
         let stale = is_needed.then(|| (self.stale)()).flatten();
@@ -68,7 +68,7 @@ impl StoredBlocks {
             && self.index.vanished().contains(&block)
     }
 
-    /// Call this after the read, which finds the damage. `repairs` is from before the read.
+    /// Call this after the read, which detects damage. `repairs` is the count from before the read.
     fn undamaged(
         &self,
         selection: &Selection,

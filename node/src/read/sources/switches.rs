@@ -1,12 +1,12 @@
-//! After the standby of an HA pair has taken over, nodes store its kept requests one by one. A read
-//! in that time may see a series beside its successor, so queries wait briefly, and then warn.
+//! When the standby of an HA pair takes over (a *switch*), nodes store its buffered requests one by
+//! one. A read meanwhile may see a series beside its successor, so queries wait briefly, then warn.
 
 use cluster::Servers;
 use cluster::state::Pair;
 
-/// Heartbeats take this long to tell all nodes that one of them is still storing kept requests.
+/// Heartbeats take this long to tell all nodes that one of them is still storing those requests.
 pub(crate) const NEWS_MS: i64 = 3_000;
-/// A switch stores no older samples, and takes no longer.
+/// Upper bound on both the duration of a switch and the age of the samples that it stores.
 const REACH_MS: i64 = 10 * 60_000;
 
 /// Reads that begin before the returned time may see only a part of what a switch stores.

@@ -15,7 +15,7 @@ mod blocks;
 
 pub(crate) use blocks::BlockMeter;
 
-/// Memory of a row or a range beside its text, with its copies on the way to the response.
+/// Memory overhead per row or range, including its copies on the way to the response.
 const ROW_BYTES: usize = 400;
 
 type WrittenMatchers = Vec<(String, MatchOp, String)>;
@@ -25,7 +25,7 @@ type WrittenMatchers = Vec<(String, MatchOp, String)>;
 pub(crate) struct UsageQuestion {
     /// `None` for one row for each tenant.
     pub label: Option<String>,
-    /// Matchers on the tenant, and on stored labels. A series counts if it matches any such pair.
+    /// Pairs of tenant matchers and label matchers. A series counts if it matches any pair.
     selections: Vec<[WrittenMatchers; 2]>,
     start_ms: i64,
     /// Exclusive.
@@ -36,12 +36,11 @@ pub(crate) struct UsageQuestion {
     pub change: Option<[Cutoffs; 2]>,
 }
 
-/// What some series take.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct UsageAmount {
     pub active_series: u64,
-    /// The most in one block. Counts of several blocks cannot be added.
+    /// The highest series count of any one block. Counts of several blocks cannot be added.
     pub block_series: u64,
     pub bytes: u64,
     /// The part of `bytes` in blocks whose copies are not merged yet.
@@ -67,7 +66,7 @@ pub(crate) struct UsageSums {
     pub ranges: Vec<BlockRange>,
     pub marked_bytes: u64,
     pub deleted_bytes: u64,
-    /// What the change of cutoffs frees. It is negative if a rule keeps series for longer.
+    /// The bytes that the changed cutoffs free; negative if a rule keeps series for longer.
     pub saved_bytes: i64,
     /// Why the sums may be too low.
     pub gaps: BTreeSet<String>,
@@ -148,7 +147,7 @@ impl UsageQuestion {
     pub(crate) fn grouping(&self, selections: &[Selection], tenant: &str) -> Grouping {
         let own = selections.iter().filter(|it| it.tenants.iter().all(|it| it.matches(tenant)));
         let mut grouping = Grouping::default();
-        // Reports by tenant and by metric share what is cached.
+        // Group by metric even without a label, so that both kinds of report share the cache.
         grouping.label = self.label.as_deref().unwrap_or(METRIC_NAME).to_owned();
         grouping.selectors = own.map(|selection| selection.matchers.clone()).collect();
         grouping

@@ -54,7 +54,7 @@ impl Views for ClusterViews {
                 let now_ms = lease.cluster_time_ms().unwrap_or(i64::MIN);
                 let keeping = self.0.keeping();
                 let mut disks = state.lost_disks(ring);
-                // With a bucket lost members go within seconds. Without one they stay for days.
+                // With a bucket, lost members are removed within seconds; without one, after days.
                 if !keeping.has_bucket {
                     replicas.nodes = &replicas.nodes - &std::mem::take(&mut replicas.lost);
                 }
@@ -160,21 +160,20 @@ impl Views for ClusterViews {
     }
 }
 
-/// The tenants that the matchers select. Any tenant may exist, so this is `None` unless they list
-/// their tenants.
+/// The tenants that the matchers select; `None` unless a matcher lists them by name.
 fn listed(tenants: &[Matcher]) -> Option<Vec<&str>> {
     let mut names = tenants.iter().find_map(Matcher::set_matches)?;
     names.retain(|name| tenants.iter().all(|matcher| matcher.matches(name)));
     Some(names)
 }
 
-/// Metadata has no time, and stays where it was sent.
+/// Metadata has no time and stays on the nodes that received it, so it counts as infinitely old.
 fn first_ms(times: TimeRange) -> i64 {
     if times == TimeRange::TIMELESS { i64::MIN } else { times.start_ms }
 }
 
-/// For each tenant the replicas that may hold it from `from_ms` on. Each of these sets is judged by
-/// itself. `None` if some tenant may be on all replicas.
+/// For each tenant, the replicas that may hold it from `from_ms` on. Completeness is checked for
+/// each set separately. `None` if some tenant may be on all replicas.
 fn narrowed(
     state: &ClusterState,
     ring: &Hashring,
@@ -198,7 +197,7 @@ fn narrowed(
         // Placements do not remember the lost disks that were removed.
         replicas.nodes.retain(|node| nodes.contains(node) || !ring.nodes.contains(node));
         replicas.lost.retain(|node| replicas.nodes.contains(node));
-        // What former nodes have deleted counts as if all of its copies were on removed replicas.
+        // Treat what the tenant's former nodes have deleted as if all its replicas were removed.
         let removed = &mut replicas.removed_ms;
         if until_ms > i64::MIN {
             removed.resize(removed.len().max(replicas.ack_copies), i64::MIN);
@@ -230,7 +229,7 @@ pub(crate) fn is_kept(disk: &LostDisk, keeping: Keeping, now_ms: i64) -> bool {
     had_samples(disk, keeping, now_ms.saturating_sub(keeping.retention_ms))
 }
 
-/// The time of a query that names none: the node's clock, unless that is far off the cluster's.
+/// A query's default time: the node's clock, or cluster time if that clock is skewed.
 #[derive(Debug)]
 pub(crate) struct QueryClock {
     pub lease: cluster::Lease,

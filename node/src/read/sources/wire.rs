@@ -1,5 +1,5 @@
-//! The message `SeriesChunks` of node.proto, straight from and to packed series. Generated code
-//! would allocate several times for each series, and check all its labels.
+//! Converts packed series directly to and from the message `SeriesChunks` of node.proto. Generated
+//! code would allocate several times for each series, and check all its labels.
 
 use bytes::Bytes;
 use proto::varint::{put_uvarint, uvarint_len};
@@ -12,7 +12,7 @@ use storage::series::ChunkView;
 
 use crate::read::context::ReadError;
 
-/// Appends the fields of a series but its chunks.
+/// Appends all fields of a series except its chunks.
 pub(crate) fn put_series(out: &mut Vec<u8>, pairs: &PackedPairs, group: &PackedGroup, at: usize) {
     put_bytes_field(out, 1, group.tenant().as_str().as_bytes());
     put_bytes_field(out, 2, &group.id(at).to_bytes());
@@ -61,7 +61,7 @@ pub(crate) fn pack(encoded: &[Bytes]) -> Result<PackedSeries, ReadError> {
     Ok(packer.finish())
 }
 
-/// Tenant, id and labels.
+/// Returns the tenant, id and labels, and appends the chunks to `chunks`.
 fn read_series<'a>(mut rest: &'a [u8], chunks: &mut Vec<ChunkView<'a>>) -> Option<[&'a [u8]; 3]> {
     let mut fields: [&[u8]; 3] = [&[]; 3];
     while !rest.is_empty() {

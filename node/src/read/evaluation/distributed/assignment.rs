@@ -1,7 +1,7 @@
-//! Decides which node evaluates which shards of a leg. Pure functions.
+//! Decides which node evaluates which shards of a leg (an aggregation over one selector).
 //!
-//! The choice affects only the speed. Each shard of each tenant is in exactly one share, and a read
-//! of that share asks all nodes that may have some of it.
+//! The choice affects only the speed. Each shard of each tenant is in exactly one [`ShardShare`],
+//! and the read of that share considers all nodes that may have some of its series.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::repeat_n;
@@ -14,21 +14,21 @@ use storage::shards::{Found, ShardSet};
 use crate::read::context::shards::ShardShare;
 use crate::read::select::Located;
 
-/// A node with this much more than an even part passes shards on to their other replicas.
+/// A node with more than this multiple of the average load passes shards to their other replicas.
 const LOAD_MAX: f64 = 1.1;
 const BALANCING_PASSES: usize = 6;
 
 /// Shards of one tenant whose samples are mostly on the same nodes.
 struct ShardClass<'l> {
     tenant: &'l TenantName,
-    /// Empty if no node has them.
+    /// Empty if no node has series in these shards.
     nodes: Vec<NodeId>,
     shards: ShardSet,
-    /// The series of each shard.
+    /// The estimated number of series per shard.
     weight: f64,
 }
 
-/// The shares of each node. There are none if no node has any series.
+/// Returns the shares of each node, or an empty map if no node has any series.
 pub(super) fn assign(
     located: &BTreeMap<NodeId, Located>,
     domains: &Domains,
@@ -51,7 +51,7 @@ pub(super) fn assign(
             last_of_tenant.insert(*tenant, (node, skipped));
         }
     }
-    // The bucket or a silent node may have series of the remaining shards and tenants.
+    // The bucket or an unreachable node may have series of the remaining shards and tenants.
     for ShardClass { tenant, shards, .. } in classes.iter().filter(|class| class.nodes.is_empty()) {
         let share = shares.entry(last_of_tenant[tenant]).or_default();
         share.shards.by_tenant.entry((*tenant).clone()).or_default().add(shards);
@@ -131,7 +131,7 @@ fn classes<'l>(
         for shard in ShardSet::ALL.iter() {
             let having = replicas.iter().filter(|(_, found)| found.shards.has(shard));
             let mut nodes = Vec::from_iter(having.map(|(node, _)| *node));
-            // The others were fallbacks for a while, or owners in the past.
+            // Prefer owners. The other nodes were fallbacks for a while, or owners in the past.
             let owns = |node: &NodeId| owned.get(node).is_some_and(|shards| shards.has(shard));
             if nodes.iter().any(owns) {
                 nodes.retain(owns);
@@ -146,8 +146,8 @@ fn classes<'l>(
     classes
 }
 
-/// The domains in a circle. A node evaluates what it has in common with the domains that follow its
-/// own, so with three zones it has one share.
+/// The failure domains, arranged in a circle. A node evaluates the shards that it has in common
+/// with the domains after its own, so with three zones it has one share.
 struct Circle {
     positions: BTreeMap<NodeId, usize>,
     length: usize,
@@ -172,7 +172,7 @@ impl Circle {
         nodes.iter().copied().min_by_key(|other| self.distance(node, *other)).unwrap_or(node)
     }
 
-    /// The one of `nodes` that another one follows most closely.
+    /// The node with the shortest distance to the next of `nodes`.
     fn first_of(&self, nodes: &[NodeId]) -> Option<NodeId> {
         let gap = |node: &NodeId| self.distance(*node, self.next_of(*node, nodes));
         nodes.iter().copied().min_by_key(gap)

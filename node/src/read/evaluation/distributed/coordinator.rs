@@ -35,16 +35,16 @@ use crate::read::sources::versioned::{unversioned, versioned};
 
 pub(super) const NO_AGGREGATION: &str =
     "the query has no aggregation that can be computed in parts";
-/// Legs with fewer series, counting all copies, are small unless they cover a long time.
+/// A leg is small below this many series, counting all copies, unless it covers a long time.
 const SMALL_SERIES_MAX: u64 = 2_000;
-/// The samples of this time cost as much as finding their series.
+/// Reading this much time of a series costs as much as finding the series.
 const SERIES_COST_MS: u64 = 20 * 60_000;
 
 /// Why a query has no distributed result.
 pub(super) enum Stopped {
-    /// It is quicker on one node.
+    /// The query is faster on one node.
     Small,
-    /// It may still succeed on one node.
+    /// The query may still succeed on one node.
     Declined(&'static str),
     Failed(QueryError),
 }
@@ -66,10 +66,9 @@ impl<E: Into<QueryError>> From<E> for Stopped {
     }
 }
 
-/// One distributed evaluation.
 pub(super) struct Coordinator<'c> {
     pub distributor: &'c Arc<PartSender>,
-    /// Pays for the results of the parts.
+    /// The results of the parts are charged to this space's memory.
     pub space: QuerySpace,
     pub deadline: Instant,
     /// Each node works on one part at a time, so that the memory limit of a query holds there.
@@ -115,8 +114,8 @@ impl Coordinator<'_> {
         client.ok_or_else(|| Status::unavailable("it has no address"))
     }
 
-    /// Finds the nodes that have series of a selection. Those that have deleted samples since
-    /// `kept_since_ms` do not search, and without that time none does.
+    /// Finds the nodes that have series of a selection. A node skips the search if it has deleted
+    /// samples since `kept_since_ms`. With `None`, all nodes skip it and report only completeness.
     async fn locate(
         &self,
         selection: &Selection,
@@ -151,7 +150,7 @@ impl Coordinator<'_> {
         Ok((found, completeness_in(response.completeness)))
     }
 
-    /// Evaluates the steps that need the bucket in pieces, and the others by their legs.
+    /// Evaluates the steps that need the bucket in pieces of time, and the other steps leg by leg.
     async fn by_time(&self, plan: &Plan) -> Result<Partial, Stopped> {
         let pieces = self.history_of(plan).await?;
         let Some(recent) = pieces.last().map(|last| last.steps.end..plan.grid().count) else {
@@ -218,8 +217,8 @@ impl Coordinator<'_> {
         members.map(|(id, _)| *id).filter(|id| !state.is_lost(*id)).collect()
     }
 
-    /// The node for a piece of history. If it is down, the next one stands in, so that the other
-    /// pieces stay where they are cached.
+    /// The node for a piece of history. If that node is down, the next one takes over, so that the
+    /// other pieces stay where they are cached.
     fn node_for(&self, number: i64) -> NodeId {
         let nodes = self.query_nodes();
         let tenants = Vec::from_iter(self.space.request().scope.named());
@@ -253,14 +252,14 @@ impl Coordinator<'_> {
         Ok(result)
     }
 
-    /// Divides a leg by the keys of its series if they are on the nodes. From the bucket, each such
-    /// part would fetch nearly all pages.
+    /// Divides a leg by shards if its series are on the nodes. A leg that reads the bucket is
+    /// divided by label values instead, because each shard would fetch nearly all pages.
     async fn parts_of(&self, leg: &Plan) -> Result<Vec<(NodeId, Plan, Vec<ShardShare>)>, Stopped> {
         let selection = self.space.covering(&leg.requests()[0]);
         let Selection { start_ms, end_ms, .. } = selection;
         let mut located = None;
         if self.stored(&selection, i64::MIN).is_none() {
-            // A node that has kept less than this need not search: the bucket is read anyway.
+            // A node that has deleted needed samples skips the search: the bucket is read anyway.
             let blocks = self.stored(&selection, i64::MAX);
             let since_ms = blocks.map_or(i64::MAX, |blocks| blocks.start_ms.max(start_ms));
             located = Some(self.locate(&selection, Some(since_ms)).await?);

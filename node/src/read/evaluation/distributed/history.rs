@@ -15,11 +15,11 @@ const DAY_MS: i64 = 24 * 3_600_000;
 /// More pieces would even out the load, but each reads the index of its blocks again.
 const PIECES_PER_NODE_MAX: i64 = 3;
 
-/// Some steps of a query.
+/// One piece: consecutive steps of a range query.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct StepRange {
     pub steps: Range<usize>,
-    /// The number of pieces since 1970.
+    /// The piece's index, counted from the Unix epoch. It determines the node.
     pub number: i64,
 }
 
@@ -40,8 +40,8 @@ pub(super) fn is_forced(space: &QuerySpace) -> bool {
     space.splitting() == Splitting::Always
 }
 
-/// The pieces of the first steps of a plan, up to the last one that reads `stored` times. There are
-/// none if one would have all steps.
+/// Divides a plan's steps into pieces, up to the last step that reads `stored` times. Returns no
+/// pieces if a single one would contain all steps.
 pub(super) fn pieces_of(plan: &Plan, stored: TimeRange, nodes: usize) -> Vec<StepRange> {
     let first = plan.piece(0..1);
     let requests = first.requests().iter();

@@ -1,9 +1,8 @@
-//! Tells how far the sender of a series has got, judging by its other series. A series that ends
-//! without a stale marker, as those of cAdvisor and OTLP do, is not late once its sender has moved
-//! on.
+//! Estimates a sender's progress from its other series. A series that ends without a stale marker,
+//! as cAdvisor's and OTLP's do, is not late once its sender has delivered later samples.
 //!
 //! This decides only which alerts keep their state, and never how long a rule waits. Samples do not
-//! name their sender, so two kinds of evidence count: see [`SenderKeys`].
+//! name their sender, so it is inferred from labels in two ways: see [`SenderKeys`].
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -35,20 +34,20 @@ const ENTRY_BYTES: usize = 48;
 
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct Senders {
-    /// The newest sample of series that differ only in their workload, by their other labels.
+    /// The newest sample time of the series that share a [`SenderKeys::workloads`] hash.
     of_workloads: BTreeMap<u64, i64>,
-    /// The newest sample of series that were in one scrape or export, by its target and its time.
+    /// The newest sample time of the series of one scrape or export, by target and scrape time.
     of_scrapes: BTreeMap<u64, BTreeMap<i64, i64>>,
     entries: usize,
 }
 
-/// Hashes of the labels by which a series is compared with others. The pieces of a query do not
-/// share a dictionary.
+/// Label hashes that group series by their likely sender. They hash strings and not IDs, because
+/// each piece of a query has its own dictionary.
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(super) struct SenderKeys {
-    /// All but those of its workload.
+    /// Covers all labels except those that name a pod or container.
     workloads: u64,
-    /// Those of its target; `None` without the label `instance`.
+    /// Covers [`TARGET_LABELS`] and the tenant; `None` without the label `instance`.
     target: Option<u64>,
 }
 
@@ -79,7 +78,7 @@ impl SenderKeys {
     }
 }
 
-/// The SDKs of OpenTelemetry name each run of a process so.
+/// OpenTelemetry SDKs identify each run of a process by a UUID.
 fn is_uuid(text: &str) -> bool {
     text.split('-').map(str::len).eq([8, 4, 4, 4, 12])
 }
@@ -95,7 +94,7 @@ fn keep_newest<K: Ord>(all: &mut BTreeMap<K, i64>, more: BTreeMap<K, i64>) -> us
 }
 
 impl Senders {
-    /// Starts to look for the sender of series whose last samples may have these times.
+    /// Starts to track the sender of a series whose last sample may have any of these times.
     pub(super) fn watch(&mut self, sender: SenderKeys, times_ms: &[i64]) {
         let mut begin = || {
             self.entries += 1;
@@ -110,7 +109,7 @@ impl Senders {
         }
     }
 
-    /// Adds the evidence of a series with samples at these times.
+    /// Advances the tracked senders that a series with these sample times belongs to.
     pub(super) fn add(&mut self, sender: SenderKeys, times_ms: &[i64]) {
         let Some(last_ms) = times_ms.last() else { return };
         if let Some(newest_ms) = self.of_workloads.get_mut(&sender.workloads) {
@@ -134,13 +133,13 @@ impl Senders {
         }
     }
 
-    /// The newest sample of the sender of a watched series.
+    /// The newest sample time of a watched series' sender.
     pub(super) fn newest_ms(&self, sender: SenderKeys, last_ms: i64) -> i64 {
         let of_workloads = self.of_workloads.get(&sender.workloads).copied();
         of_workloads.max(self.newest_of_scrape_ms(sender, last_ms)).unwrap_or(i64::MIN)
     }
 
-    /// The same among the series that were in its last scrape or export.
+    /// The newest sample time among the series that were in the scrape or export at `last_ms`.
     pub(super) fn newest_of_scrape_ms(&self, sender: SenderKeys, last_ms: i64) -> Option<i64> {
         self.of_scrapes.get(&sender.target?)?.get(&last_ms).copied()
     }

@@ -1,5 +1,5 @@
-//! A tenant's series as its rules see them: with the labels that they were sent with. An added
-//! label would keep a recorded sum from matching a sum of the same labels.
+//! Shows a tenant's series to its rules with the labels that they were sent with. An added label
+//! would keep a recorded sum from matching a sum of the same labels.
 //!
 //! The tenant label is implied. It shows only if it was sent with another value than the tenant's
 //! name, and matchers treat a series without it as if it had that name. A rule with
@@ -21,7 +21,7 @@ use crate::read::evaluation::late::AROUND_MS;
 use crate::read::evaluation::queryable::select_noting;
 use crate::read::select::Pipeline;
 
-/// Selects more samples than a query needs, which tell whether a series is late.
+/// Selects extra samples around the end of each selector, to detect late series.
 pub(crate) struct RuleView<'a>(pub &'a Pipeline);
 
 pub(crate) fn times_read_for(request: &SelectRequest) -> TimeRange {

@@ -1,20 +1,20 @@
-//! Divides a read of labels into parts that have no deleted samples. Pure functions.
+//! Divides a read of labels into selections that contain no deleted samples. Pure functions.
 //!
-//! Indexes answer such parts without loading the deleted series, which may be millions. Only what
-//! cannot be told apart by matchers and times is read series by series.
+//! The indexes serve such selections without loading the deleted series, which may be millions.
+//! Only what matchers and times cannot separate is read series by series.
 
 use proto::Matcher;
 use proto::tombstones::{Tombstone, Tombstones, outcome};
 use storage::Selection;
 
-/// Each matcher that divides costs a read, so of deletions with more only the newest one divides.
+/// Each tombstone matcher costs a read. Beyond this many, only the newest tombstone is split off.
 const MATCHERS_MAX: usize = 24;
 
 #[derive(Debug, Default)]
 pub(super) struct Divided {
-    /// No tombstone covers anything of these.
+    /// Selections that no tombstone overlaps.
     pub visible: Vec<Selection>,
-    /// Their series must be checked one by one.
+    /// Selections whose series must be checked one by one.
     pub mixed: Vec<Selection>,
     matchers: usize,
     matchers_max: usize,

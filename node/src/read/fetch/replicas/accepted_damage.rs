@@ -1,7 +1,7 @@
-//! Decides whether a response may lack samples that accepted damage has left with fewer copies.
+//! Decides whether a result may lack samples because of data loss that an operator has accepted.
 //!
-//! Without a shared bucket nothing restores those copies. A node that forgets its damage only moves
-//! the time since which it has all samples, so it cannot stand in for another node before that.
+//! Without a shared bucket nothing restores the lost copies. The damaged node only advances its
+//! `kept_since_ms`, so it cannot stand in for another node before that time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,6 @@ use crate::read::context::{ReadView, RingReplicas, TimeRange};
 /// The nodes with accepted damage, each with the time before which its samples have expired.
 pub(crate) struct AcceptedDamage(pub BTreeMap<NodeId, i64>);
 
-/// Why a response may lack such samples.
 pub(crate) struct Shortfall {
     pub why: String,
     /// The nodes that may have the last copy, and did not respond in full.
@@ -22,7 +21,7 @@ pub(crate) struct Shortfall {
 }
 
 impl AcceptedDamage {
-    /// Adds to the reasons of `completeness.rs`, which counts these nodes as whole.
+    /// Complements `completeness.rs`, which counts the responses of these nodes as complete.
     pub(crate) fn judge(
         &self,
         view: &ReadView,

@@ -27,7 +27,7 @@ use crate::read::sources::server::judged;
 
 /// Time limit for a node that the cluster believes to be down.
 pub(crate) const DOWN_NODE_DEADLINE: Duration = Duration::from_secs(2);
-/// Time that the other replicas still get once the answer is complete without them.
+/// Grace period for the remaining replicas once the result is complete without them.
 const SPARE_REPLICA_TIME: Duration = Duration::from_millis(100);
 /// How often a read that waits for a copy checks whether its node is still alive.
 const LIVENESS_CHECK: Duration = Duration::from_millis(250);
@@ -44,7 +44,7 @@ pub(super) struct ReplicaSet<'c> {
 type SourceReply<T> = Result<(T, Completeness), ReadError>;
 type SourceCall<'a, T> = BoxFuture<'a, (SourceId, SourceReply<T>)>;
 
-/// Asks the bucket for a share of its blocks.
+/// A query that can be run on any share of the bucket's blocks.
 pub(super) struct BucketQuestion<'a, T> {
     pub(super) ask: Box<dyn Fn(BucketShare) -> BoxFuture<'a, SourceReply<T>> + Send + Sync + 'a>,
 }
@@ -60,12 +60,12 @@ impl<'c> ReplicaSet<'c> {
         ReplicaSet { context, sources: &context.sources, slot: &context.slot }
     }
 
-    /// Asks enough of the replicas that may hold these tenants and times, and the bucket.
-    /// Asks the bucket again if more samples have left the nodes' disks than at the last answer.
+    /// Queries enough of the replicas that may hold these tenants and times, and the bucket. It
+    /// guesses the bucket's share from the last read, and queries again if the guess was wrong.
     ///
     /// # Errors
     /// `Limit` if any source crossed a limit; `Busy` if other queries use the memory; `Unavailable`
-    /// if the answer is incomplete and the reader does not take that.
+    /// if the result is incomplete and the reader does not accept partial responses.
     pub(super) async fn ask<'a, T: Send + 'static>(
         &'a self,
         times: TimeRange,
@@ -85,7 +85,7 @@ impl<'c> ReplicaSet<'c> {
         let reads_bucket = bucket.is_some() && self.sources.views.accepted_damage().is_empty();
         let coverage = ReadCoverage { view: &view, domains: &domains, times, reads_bucket };
         let mut round = CallRound::default();
-        // What has no time is not kept as safely as samples are.
+        // Metadata and other data without a time are less durable than samples: skip no replica.
         if times != TimeRange::TIMELESS {
             let is_suspect = |node| {
                 !view.live.contains(&node)
@@ -104,7 +104,7 @@ impl<'c> ReplicaSet<'c> {
             asked.insert(0, within(SourceId::Node(view.own), self.context.deadline, Box::pin(own)));
             round.awaited.insert(view.own);
         } else {
-            // A read of the bucket may wait for it.
+            // A read of the bucket may be waiting for the local read, which will never run.
             drop(local);
         }
         if planted!("skip-bucket") {
@@ -122,13 +122,13 @@ impl<'c> ReplicaSet<'c> {
         let mut replies = self.replies(&coverage, round, asked, ask_node).await?;
         let needed_ms = needed_by(&view, &domains, &others, &replies);
         if let Some(bucket) = bucket {
-            // `i64::MAX` means that too many nodes are silent. It says nothing about what has left
-            // the disks, so the next answer must not start from it.
+            // `i64::MAX` means that too many nodes failed. It says nothing about what the nodes
+            // have deleted, so the next read must not use it as its guess.
             if needed_ms < i64::MAX && !is_narrowed {
                 self.sources.bucket_until_ms.store(needed_ms, Ordering::Relaxed);
             }
-            // If the bucket gave more than has left the disks, ask again for exactly that, since
-            // the answer must not depend on earlier queries.
+            // If the guess was too large, query again for exactly the needed share: the result must
+            // not depend on earlier queries.
             let mut asks_anew = needed_ms < known_ms && times.start_ms < known_ms;
             if needed_ms > known_ms.max(times.start_ms) {
                 let rest = BucketShare { from_ms: known_ms, until_ms: needed_ms };
@@ -152,7 +152,7 @@ impl<'c> ReplicaSet<'c> {
         self.conclude(&view, &domains, times, replies)
     }
 
-    /// A warning cannot make up for deleted samples that an old state would show.
+    /// Fails if the cluster state may be outdated. A warning cannot excuse showing deleted samples.
     fn check_state(&self) -> Result<(), ReadError> {
         let why = match self.sources.views.has_caught_up() {
             true => self.sources.bucket.as_ref().and_then(|bucket| bucket.why_no_queries()),
@@ -167,8 +167,8 @@ impl<'c> ReplicaSet<'c> {
         })
     }
 
-    /// Takes the rings that cannot have the tenants' samples out of a view, so that their trouble
-    /// neither flags nor delays the answer.
+    /// Removes and returns the rings that cannot have the tenants' samples, so that their failures
+    /// neither delay the result nor add warnings.
     pub(super) fn take_other_rings(
         &self,
         view: &mut ReadView,
@@ -207,8 +207,8 @@ impl<'c> ReplicaSet<'c> {
         self.sources.bucket.as_ref().map(|bucket| bucket.version())
     }
 
-    /// Asks the bucket, for at most half of the time that is left: a bucket that hangs must leave
-    /// time to answer without it.
+    /// Queries the bucket for at most half of the remaining time, so that the query can still
+    /// finish if the bucket hangs.
     fn stored<'a, T: Send + 'static>(
         &self,
         bucket: &BucketQuestion<'a, T>,
@@ -217,8 +217,8 @@ impl<'c> ReplicaSet<'c> {
         within(SourceId::Bucket, self.context.half_of_the_time(), (bucket.ask)(share))
     }
 
-    /// The replies in the order in which the sources were asked. Once the response is complete, the
-    /// remaining replicas get [`SPARE_REPLICA_TIME`]; those that are later count as missing.
+    /// Collects the replies, in the order of the calls. Once the result is complete, the remaining
+    /// replicas get [`SPARE_REPLICA_TIME`]; slower ones count as missing.
     async fn replies<'a, T>(
         &self,
         coverage: &ReadCoverage<'_>,
@@ -304,8 +304,8 @@ impl<'c> ReplicaSet<'c> {
         })
     }
 
-    /// Half of the time that is left, so that the query can still be answered without the node;
-    /// less for a node that is known to be down.
+    /// Half of the remaining time, so that the query can still finish without the node; less for a
+    /// node that is known to be down.
     fn deadline_of(&self, view: &ReadView, node: NodeId) -> Instant {
         let half = self.context.half_of_the_time();
         let is_down = view.is_lease_valid && !view.live.contains(&node);
@@ -314,7 +314,7 @@ impl<'c> ReplicaSet<'c> {
         if is_down { half.min(Instant::now() + limit) } else { half }
     }
 
-    /// A source had no memory, so a smaller piece of the query may succeed.
+    /// Records that a source lacked memory, so that the query may be retried in smaller pieces.
     fn refused(&self, error: ReadError) -> ReadError {
         self.slot.note_refusal();
         error
@@ -345,7 +345,7 @@ impl<'c> ReplicaSet<'c> {
                 Ok((part, _)) => parts.push(part),
                 Err(error @ ReadError::Limit(_)) => return Err(self.refused(error)),
                 Err(error @ ReadError::Busy(_)) => busy = Some(error),
-                // The warnings say so.
+                // The checks below report these failures if they matter.
                 Err(ReadError::Unavailable(_) | ReadError::Damaged(_) | ReadError::Canceled) => {}
             }
         }
@@ -358,11 +358,11 @@ impl<'c> ReplicaSet<'c> {
             let why = "this node was drained and cannot know what it misses; query another node";
             reasons = vec![why.to_owned()];
         }
-        // A healthy source may be late because of the quota.
+        // A healthy source may be late because of the CPU quota, so mention the quota.
         if let (Some(reason), Some(cpu)) = (reasons.last_mut(), &self.slot.cpu) {
             *reason = format!("{reason}; {cpu}");
         }
-        // The same query is answered in full when there is memory again.
+        // Fail instead of warning: a retry gets a complete result once memory is free.
         if let Some(busy) = busy.filter(|_| !reasons.is_empty()) {
             return Err(self.refused(busy));
         }
@@ -384,7 +384,7 @@ pub(crate) fn notices_of_state(
     Ok(set.conclude::<()>(&view, &Domains::default(), TimeRange::TIMELESS, Vec::new())?.notices)
 }
 
-/// The time before which the answer needs the bucket, judged by the nodes' replies.
+/// The time before which the read needs the bucket, according to the nodes' replies.
 fn needed_by<T>(
     view: &ReadView,
     domains: &Domains,
@@ -398,13 +398,12 @@ fn needed_by<T>(
             SourceId::Bucket => None,
         })
         .collect();
-    // Other rings count as far as they answer: then all tenants ask for the same share.
+    // Include the other rings that responded, so that all tenants need the same share.
     let of_others = others.iter().map(|ring| ring_needed_until_ms(ring, domains, &answers));
     let of_others = of_others.filter(|needed_ms| *needed_ms < i64::MAX);
     of_others.fold(needed_until_ms(view, domains, &answers), i64::max)
 }
 
-/// How much a reply counts towards completeness.
 fn replica_read<T>(reply: &SourceReply<T>) -> ReplicaRead {
     match reply {
         Ok((_, completeness)) if completeness.complete => {

@@ -1,11 +1,11 @@
-//! Decides whether an answer is complete. Pure functions.
+//! Decides whether the result of a read is complete. Pure functions.
 //!
 //! An acknowledged sample is in W failure domains of its ring. So if the replicas that fail to
-//! answer in full are in fewer than W domains, another one still shows it. Samples that nodes have
-//! deleted come from the bucket, and so do the copies of replicas that were removed.
+//! respond in full are in fewer than W domains, another replica still returns it. Samples that
+//! nodes have deleted come from the bucket, and so do the copies of replicas that were removed.
 //!
-//! All is judged by the rings as they were when the read began. Samples that replicas took since
-//! then may be missing.
+//! The decision uses the rings as they were when the read began. Samples that replicas have
+//! accepted since then may be missing.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,17 +18,17 @@ use crate::read::context::{Notice, ReadView, RingReplicas, TimeRange};
 /// The outcome of reading a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaRead {
-    /// All that it acknowledged since this time, milliseconds. Older samples may be only in the
-    /// bucket.
+    /// The replica returned all that it acknowledged since this time, in milliseconds. Older
+    /// samples may be only in the bucket.
     Full(i64),
-    /// It did not answer, or its answer may lack something; the text says why.
+    /// The replica did not respond, or its response may lack something; the text says why.
     Lacking(String),
 }
 
 /// The outcome of reading the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BucketRead {
-    /// It answered, or there is no bucket.
+    /// The bucket responded, or there is no bucket.
     Full,
     /// It could not be read in full; the text says why. Samples that left the disks may be missing.
     Lacking(String),
@@ -37,12 +37,12 @@ pub enum BucketRead {
 /// The time before which samples may be only in the bucket: any node may have deleted them.
 ///
 /// For acknowledged samples, which are on W nodes, an earlier time would do. But a refused write
-/// may have left a sample on a single node, and every node must give the same answer.
+/// may have left a sample on a single node, and every node must return the same result.
 pub fn bucket_needed_until_ms(view: &ReadView, answers: &BTreeMap<NodeId, ReplicaRead>) -> i64 {
     needed_until_ms(view, &Domains::default(), answers)
 }
 
-/// The same if nodes share failure domains.
+/// Like [`bucket_needed_until_ms`], for nodes that may share failure domains.
 pub(crate) fn needed_until_ms(
     view: &ReadView,
     domains: &Domains,
@@ -65,7 +65,7 @@ pub(crate) fn ring_needed_until_ms(
             Some(ReplicaRead::Lacking(_)) | None => silent.push(*node),
         }
     }
-    // W silent domains may be the only ones that had a sample. So may fewer, if the other copies
+    // W failed domains may be the only ones that had a sample. So may fewer, if the other copies
     // were on replicas that have been removed since.
     let others = ring.ack_copies.max(1).saturating_sub(domains.count(silent));
     if others == 0 {
@@ -75,7 +75,7 @@ pub(crate) fn ring_needed_until_ms(
     needed_ms.max(removed_ms).unwrap_or(i64::MAX)
 }
 
-/// The reasons why an answer may lack acknowledged samples of these times; none if it is complete.
+/// The reasons why a result may lack acknowledged samples of these times; none if it is complete.
 pub fn judge(
     view: &ReadView,
     times: TimeRange,
@@ -86,7 +86,7 @@ pub fn judge(
     reasons.into_iter().map(|why| Notice::Incomplete(why).to_string()).collect()
 }
 
-/// The same if nodes share failure domains. Each is the text of a [`Notice::Incomplete`].
+/// Like [`judge`], with failure domains. Each reason is the text of a [`Notice::Incomplete`].
 pub(crate) fn judge_in(
     view: &ReadView,
     domains: &Domains,
@@ -114,7 +114,7 @@ pub(crate) fn judge_in(
     reasons
 }
 
-/// Whether a response lacks only samples that are lost, so that no later one would have more. The
+/// Whether a result lacks only samples that are lost for good, so that a retry would not help. The
 /// `damaged` nodes have sent all that they still have.
 pub(crate) fn lacks_only_lost(
     view: &ReadView,

@@ -11,7 +11,6 @@ use proto::NodeId;
 
 use crate::read::context::{ReadView, RingReplicas, TimeRange};
 
-/// The replicas of one read.
 pub(crate) struct ReadCoverage<'v> {
     pub view: &'v ReadView,
     pub domains: &'v Domains,
@@ -19,7 +18,7 @@ pub(crate) struct ReadCoverage<'v> {
     pub reads_bucket: bool,
 }
 
-/// How far a read has got with its replicas.
+/// The state of a read's calls to its replicas.
 #[derive(Default)]
 pub(crate) struct CallRound {
     pub skipped: BTreeSet<NodeId>,
@@ -27,9 +26,9 @@ pub(crate) struct CallRound {
     pub failed: BTreeSet<NodeId>,
     /// Replicas that may lack samples without knowing it; see `restarts.rs`.
     pub restarted: BTreeSet<NodeId>,
-    /// Those that have gone down since the read began.
+    /// Awaited replicas that have gone down since the read began.
     pub down: BTreeSet<NodeId>,
-    /// Whether a replica has deleted samples of the read's times.
+    /// Whether a replica has deleted samples in the read's time range.
     pub has_deleted: bool,
 }
 
@@ -46,7 +45,7 @@ pub(crate) enum NextMove {
 }
 
 impl ReadCoverage<'_> {
-    /// The replicas to skip. A suspect is down or cannot be relied on; `owners` hold the most.
+    /// Chooses the replicas to skip: first suspects (down or unreliable), then `owners`.
     pub(crate) fn skipped(
         &self,
         is_suspect: impl Fn(NodeId) -> bool,

@@ -14,7 +14,7 @@ use crate::read::context::{
     invalid_page,
 };
 
-/// Passes the series in memory of these tenants to `sink`, and returns the warnings.
+/// Passes the head series of these tenants to `sink`, and returns the warnings.
 pub(crate) async fn read_heads(
     context: &ReadContext,
     tenants: &[Matcher],
@@ -33,7 +33,7 @@ pub(crate) async fn read_heads(
     Ok(context.report(asked.await?.notices).into_iter().collect())
 }
 
-/// Reads the pages of one source into the sink of all.
+/// Reads the pages of one node into the sink that all nodes share.
 #[derive(Clone)]
 struct HeadReader {
     tenants: Vec<Matcher>,
@@ -42,7 +42,6 @@ struct HeadReader {
 }
 
 impl HeadReader {
-    /// A reader for one node; `None` is this one.
     fn at(&self, context: &ReadContext, node: Option<NodeId>) -> HeadReader {
         HeadReader { tenants: context.tenants_at(node, &self.tenants), ..self.clone() }
     }

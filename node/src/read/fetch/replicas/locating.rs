@@ -1,6 +1,6 @@
-//! Asks the nodes in which shards they have series of a selector, before any of them evaluates.
+//! Finds the shards in which each node has series of a selector, before a query is distributed.
 //!
-//! Nothing is stored or cached for this, so it holds for any data, however it was routed.
+//! Nothing is stored or cached for this, so it works for any data, however it was routed.
 
 use std::collections::BTreeMap;
 
@@ -21,13 +21,12 @@ use crate::read::context::shards::Empty;
 use crate::read::context::{ReadContext, TenantView, TimeRange};
 use crate::read::sources::search::{SearchResult, ShardSearch};
 
-/// What one node has of the series.
+/// One node's matching shards by tenant, and the completeness of its response.
 pub(crate) struct Located {
     pub tenants: BTreeMap<TenantName, Found>,
     pub response: Empty,
 }
 
-/// Where the series of a selection are.
 pub(crate) struct Locations {
     /// The nodes that have searched and responded in full.
     pub nodes: BTreeMap<NodeId, Located>,
@@ -36,8 +35,7 @@ pub(crate) struct Locations {
     pub bucket_until_ms: i64,
 }
 
-/// Asks all replicas that are up. `remote` calls a peer. An error says why the query cannot be
-/// distributed.
+/// Queries all live replicas; `remote` calls a peer. An error says why the query must stay local.
 pub(crate) async fn locate<'a>(
     context: &'a ReadContext,
     selection: &'a Selection,

@@ -1,7 +1,7 @@
-//! Metadata of metric families over all nodes.
+//! Reads the metadata of metric families from all nodes.
 //!
-//! Replicas have the same entries, and so do tenants with the same exporters. So the sources give
-//! small pages, and a query holds and pays for each entry once.
+//! Replicas have the same entries, and so do tenants with the same exporters. So the sources return
+//! small pages, and a query keeps each entry once and charges it to its budget once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,10 +16,9 @@ use crate::read::context::{
 };
 use crate::read::sources::endpoints::Reachable;
 
-/// Memory of a page.
 const PAGE_BYTES: u64 = 512 << 10;
 
-/// Reads the pages of one source into the entries of all.
+/// Reads the pages of one node into the set that all nodes share.
 #[derive(Clone)]
 struct MetadataReader {
     selection: MetadataSelection,
@@ -28,14 +27,13 @@ struct MetadataReader {
 }
 
 impl MetadataReader {
-    /// A reader for one node; `None` is this one.
     fn at(&self, context: &ReadContext, node: Option<NodeId>) -> MetadataReader {
         let mut reader = self.clone();
         reader.selection.tenants = context.tenants_at(node, &self.selection.tenants);
         reader
     }
 
-    /// Adds the new entries of a page, and moves on. Returns whether there is another page.
+    /// Adds the new entries of a page and advances the cursor. Returns whether more pages follow.
     fn add(&mut self, page: MetadataPage) -> Result<bool, ReadError> {
         let last = page.families.last().filter(|_| page.has_more);
         self.selection.after =

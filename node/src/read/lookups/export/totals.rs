@@ -1,4 +1,4 @@
-//! Makes a counter of deltas.
+//! Converts a series of deltas into a cumulative counter.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -11,12 +11,12 @@ use crate::read::context::{QuerySlot, ReadError, TimeRange};
 
 /// Senders export every minute by default, so deltas that are further apart are sparse.
 const SPARSE_MS: i64 = 90_000;
-/// The total is repeated as often as a scrape would find it.
+/// Padding repeats the total at a typical scrape interval.
 const PADDING_STEP_MS: i64 = 15_000;
 /// Repeats on each side of a delta. With these, extrapolation adds only a few percent.
 const PADDING_STEPS: i64 = 20;
 
-/// The sum of all deltas up to each one. NaN and stale markers stay, and add nothing.
+/// The running sum of the deltas. NaN and stale markers are kept, and add nothing.
 ///
 /// A rate needs a sample before each increase. So within the `padded` times, the total is repeated
 /// around sparse deltas, and begins at zero.
@@ -56,14 +56,14 @@ pub(super) fn running_totals(
     Ok(totals)
 }
 
-/// The times without a delta. Each has the number of the delta that ends it.
+/// The gaps between deltas. Gap `n` ends at delta `n`; the last gap follows the last delta.
 struct DeltaGaps<'d> {
     deltas: &'d Columns,
     times: TimeRange,
 }
 
 impl DeltaGaps<'_> {
-    /// The times of the deltas around a gap, or the first ones outside the request.
+    /// The times of the deltas around a gap. The outer gaps end just outside the requested times.
     fn borders_ms(&self, gap: usize) -> [i64; 2] {
         let all = &self.deltas.timestamps;
         [
@@ -81,7 +81,7 @@ impl DeltaGaps<'_> {
         PADDING_STEP_MS.max(self.deltas.resolution_ms(at))
     }
 
-    /// Whether one of these gaps makes a delta sparse. A single one gives no rate without padding.
+    /// Whether one of these gaps makes a delta sparse. A lone delta is: it has no rate unpadded.
     fn is_sparse(&self, at: usize, mut gaps: RangeInclusive<usize>) -> bool {
         let sparse_ms = SPARSE_MS.max(2 * self.deltas.resolution_ms(at));
         self.deltas.len() == 1 || gaps.any(|gap| self.length_ms(gap) > sparse_ms)
@@ -121,7 +121,7 @@ fn zero_like(delta: &FloatHistogram) -> FloatHistogram {
     zero
 }
 
-/// Custom and exponential buckets cannot be added. The total then begins anew, as after a restart.
+/// Custom and exponential buckets cannot be added. The total then resets, as after a restart.
 fn added(total: Option<&FloatHistogram>, delta: &FloatHistogram) -> FloatHistogram {
     let sum = total.cloned().and_then(|mut sum| sum.add(delta).is_ok().then_some(sum));
     let sum = sum.unwrap_or_else(|| delta.clone());

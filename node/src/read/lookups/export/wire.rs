@@ -1,5 +1,5 @@
-//! The pieces of protobuf that the answers of all exports share. Labels are written straight from
-//! the query's dictionary: generated messages would allocate two strings for each.
+//! Protobuf encoding that the responses of all exports share. Labels are written straight from the
+//! query's dictionary: generated messages would allocate two strings for each.
 
 use proto::varint::{put_uvarint, uvarint_len};
 use proto::wire::put_bytes_field;
@@ -11,7 +11,7 @@ pub(crate) const MESSAGE_BYTES: usize = 1 << 20;
 /// The wire type of strings and messages.
 const LENGTH_DELIMITED: u8 = 2;
 
-/// Appends what goes before a message of this length. The field's number must be below 16.
+/// Appends the tag and length of a nested message. The field's number must be below 16.
 pub(crate) fn put_field_head(out: &mut Vec<u8>, number: u8, length: usize) {
     out.push(number << 3 | LENGTH_DELIMITED);
     put_uvarint(out, length as u64);
@@ -27,7 +27,7 @@ pub(crate) fn put_labels<'l>(out: &mut Vec<u8>, labels: impl Iterator<Item = (&'
     }
 }
 
-/// Splits the chunks of a series into those of each message.
+/// Groups the chunks of a series into messages of about [`MESSAGE_BYTES`].
 pub(crate) fn by_message(chunks: &[Chunk]) -> impl Iterator<Item = &[Chunk]> {
     let mut bytes = 0;
     chunks.chunk_by(move |last, next| {

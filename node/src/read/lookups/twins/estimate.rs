@@ -1,10 +1,10 @@
-//! Decides from a sample of a tenant's series what an election would save, and by which labels.
+//! Estimates from a sample of a tenant's series what storing its HA pairs once would save.
 
 use std::collections::BTreeMap;
 
 use super::{PAIR_LABELS, SAMPLED_MAX, Sampled, TwinSample};
 
-/// Fewer sampled series that a server lacks are no evidence of shards.
+/// Servers look like shards only if each lacks at least this many sampled series.
 const LACKING_MIN: usize = 4;
 
 /// What a tenant would save by storing its HA pairs once. Copies on several nodes count once.
@@ -16,7 +16,7 @@ pub(crate) struct PairSaving {
     pub pair_label: PairLabel,
 }
 
-/// The label that can be `ha_cluster_label`.
+/// Which label the tenant can use as its `ha_cluster_label`.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum PairLabel {
     Fits(&'static str),
@@ -31,8 +31,8 @@ pub(crate) enum PairLabel {
 struct TwinGroup<'s> {
     series: usize,
     saved: usize,
-    /// By the value of the replica label, and of the other pair label: the Prometheus Operator
-    /// gives its servers the same names in each cluster.
+    /// Series count by the values of the replica label and of the other pair label: the Prometheus
+    /// Operator gives its servers the same names in each cluster.
     of_servers: BTreeMap<(&'s str, Option<&'s str>), usize>,
 }
 
@@ -61,7 +61,7 @@ impl PairSaving {
             .map(|at| (sample.values().map(|series| series.saved_by(at)).sum::<usize>(), at));
         let (saved, replica) = each.max().filter(|(saved, _)| *saved > 0)?;
         let each = (0..PAIR_LABELS.len()).map(|at| by_pair_label(sample, replica, at));
-        // Of equal ones the last wins, which must be Mimir's default.
+        // `max_by_key` picks the last of equals, so reverse the order to prefer Mimir's default.
         let usable = each.filter(|(own, _)| own * 2 > saved).rev();
         let best = usable.max_by_key(|(own, label)| (matches!(label, PairLabel::Fits(_)), *own));
         let (saved, pair_label) = best.unwrap_or((saved, PairLabel::Missing));
@@ -75,7 +75,7 @@ impl PairSaving {
     }
 }
 
-/// The sampled series that an election by one of [`PAIR_LABELS`] would save, and whether it fits.
+/// How many sampled series `PAIR_LABELS[at]` would save as the pair label, and whether it fits.
 fn by_pair_label(sample: &TwinSample, replica: usize, at: usize) -> (usize, PairLabel) {
     let mut groups: BTreeMap<&str, TwinGroup<'_>> = BTreeMap::new();
     for series in sample.values().filter(|series| series.servers_by(replica).next().is_some()) {
@@ -95,7 +95,7 @@ fn by_pair_label(sample: &TwinSample, replica: usize, at: usize) -> (usize, Pair
     (groups.values().map(|group| group.saved).sum(), label)
 }
 
-/// A full sample covers the share of all series that its last hash has of all hashes.
+/// Extrapolates a count. A full sample covers the fraction `last hash / u64::MAX` of all series.
 fn scaled(count: usize, sample: &TwinSample) -> u64 {
     let last = sample.keys().next_back().filter(|_| sample.len() == SAMPLED_MAX);
     let share = last.map_or(1.0, |hash| *hash as f64 / u64::MAX as f64);

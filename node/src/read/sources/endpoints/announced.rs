@@ -1,4 +1,4 @@
-//! What a store says about itself, and what follows from that. Pure functions.
+//! A store's *announcement*: the labels and time range in its response to `Info`. Pure functions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,11 +19,11 @@ pub(super) type StoreLabels = BTreeMap<String, String>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Announced {
-    /// As Thanos names its components, or `granary`.
+    /// The Thanos component type, such as `sidecar` or `store`, or else `granary`.
     pub component: String,
     /// The ID of a granary cluster.
     pub cluster: Option<String>,
-    /// Each series has the labels of one of these. Without any, it may have any labels.
+    /// Each series has the labels of one of these sets. If there are none, it may have any labels.
     pub label_sets: Vec<StoreLabels>,
     pub start_ms: i64,
     pub end_ms: i64,
@@ -31,7 +31,7 @@ pub(super) struct Announced {
     pub has_metadata: bool,
     /// The stores that a Thanos Query reaches.
     pub inner: BTreeSet<Inner>,
-    /// What it has stopped announcing, and when. It does not warn of that.
+    /// The stores that a Thanos Query has stopped announcing without a warning, and when.
     pub vanished: Vec<(Inner, i64)>,
 }
 
@@ -49,12 +49,11 @@ impl Inner {
         Inner { labels, start_ms: i64::MIN, end_ms: i64::MAX }
     }
 
-    /// Whether it gets new samples.
     fn is_live(&self) -> bool {
         self.end_ms == i64::MAX
     }
 
-    /// What these stores lack of it. The shards of a Store Gateway differ only in their times.
+    /// The time ranges of this store that `others` lack. Store Gateway shards differ only in times.
     fn without(&self, others: &BTreeSet<Inner>) -> Vec<Inner> {
         let first = Inner { end_ms: i64::MIN, ..Inner::timeless(self.labels.clone()) };
         let alike = others.range(first..).take_while(|it| it.labels == self.labels);
@@ -72,7 +71,7 @@ impl Inner {
         left
     }
 
-    /// Whether a compactor has made it of the blocks of an HA pair, among them the other ones.
+    /// Whether this holds the compacted blocks of an HA pair that `other` belongs to.
     fn is_deduplicated(&self, other: &Inner, replica_labels: &[String]) -> bool {
         let shared = other.labels.iter().filter(|(name, _)| !replica_labels.contains(name));
         !self.is_live()
@@ -83,7 +82,7 @@ impl Inner {
 }
 
 impl Announced {
-    /// `None` if it has no StoreAPI now.
+    /// `None` if the store currently offers no StoreAPI.
     pub(super) fn of(info: StoreInfoReply, cluster: Option<String>) -> Option<Announced> {
         let store = info.store?;
         let mut label_sets = Vec::from_iter(info.label_sets.into_iter().map(label_set));
@@ -95,7 +94,8 @@ impl Announced {
             end_ms: it.max_time,
         });
         let mut inner = BTreeSet::from_iter(inner);
-        // granary begins there. A Store Gateway keeps the labels of blocks that have expired.
+        // granary announces `i64::MIN` as its start. Unknown labels alone prove nothing: a Store
+        // Gateway keeps the labels of blocks that have expired.
         if is_query && cluster.is_none() && store.min_time == i64::MIN {
             inner.extend(timeless(&inner, &label_sets));
         }
@@ -112,7 +112,7 @@ impl Announced {
         })
     }
 
-    /// Whether it reads further stores. It then announces only those that it can reach now.
+    /// Whether the store reads further stores. It then announces only those that it can reach now.
     pub(super) fn is_querier(&self) -> bool {
         self.is_thanos_query() || self.is_granary()
     }
@@ -125,10 +125,10 @@ impl Announced {
         self.component == "granary"
     }
 
-    /// Takes over what it, or the one that it replaces, has reached before. A store behind a Thanos
-    /// Query counts for as long as one that has left DNS.
+    /// Records which stores behind a Thanos Query have vanished since the announcement `before`.
+    /// They are remembered for [`FORGET_AFTER`], like stores that have left DNS.
     pub(super) fn follow(&mut self, before: &Announced, now_ms: i64) {
-        // A further Thanos Query looks like granary while it has no stores.
+        // A nested Thanos Query looks like granary while it has no stores.
         let known = BTreeSet::from_iter(before.inner.iter().map(|inner| &inner.labels));
         let has_new = self.inner.iter().any(|inner| !known.contains(&inner.labels));
         let earlier = before.inner.iter().filter(|inner| !has_new || inner.start_ms != i64::MIN);
@@ -159,7 +159,7 @@ impl Announced {
                 }
                 false => other.is_deduplicated(lost, replica_labels),
             };
-            // A store without data begins at the end of time.
+            // A store without data announces `i64::MAX` as its start.
             (lost.start_ms <= times.end_ms || lost.start_ms == i64::MAX)
                 && times.start_ms <= lost.end_ms
                 && may_match(&lost.labels, matchers)
@@ -168,7 +168,7 @@ impl Announced {
         Some(format!("it no longer reaches a store with the labels {:?}", lost.labels))
     }
 
-    /// The own labels of a Thanos Query. It matches on them, but series lack them.
+    /// A Thanos Query's own external labels. It matches on them, but its series lack them.
     pub(super) fn implied_labels(&self, tenant_label: &str) -> StoreLabels {
         let first = self.label_sets.first().filter(|_| self.is_thanos_query());
         let mut labels = first.cloned().unwrap_or_default();
@@ -189,7 +189,7 @@ impl Announced {
             }
     }
 
-    /// Whether it has what the other one has of these times.
+    /// Whether this store has all the data that `other` has for these times.
     pub(super) fn stands_in_for(
         &self,
         other: &Announced,
@@ -197,14 +197,14 @@ impl Announced {
         replica_labels: &[String],
     ) -> bool {
         self.is_twin_of(other, replica_labels)
-            // Nothing says that two sidecars with equal labels are not shards.
+            // Two sidecars with equal labels may be shards with different series.
             && (self.is_querier() || self.label_sets != other.label_sets)
             && (self.is_granary()
                 || reaches_back(self.start_ms, other.start_ms, times)
                     && self.end_ms >= other.end_ms.min(times.end_ms))
     }
 
-    /// Whether it may be the other one, at a later time.
+    /// Whether this may be a later announcement of the same server as `other`.
     pub(super) fn may_succeed(&self, other: &Announced) -> bool {
         self.component == other.component
             && self.cluster == other.cluster
@@ -226,13 +226,13 @@ impl Announced {
             || self.label_sets.iter().any(|labels| labels.contains_key(tenant_label))
     }
 
-    /// Whether it has tenants that its series do not name in this label.
+    /// Whether the store has tenants that its series do not name in this label.
     pub(super) fn hides_tenants(&self, tenant_label: &str) -> bool {
         let has_label = |labels: &StoreLabels| labels.contains_key(tenant_label);
         let timed = || self.inner.iter().filter(|it| it.start_ms != i64::MIN);
         match self.component.as_str() {
             "receive" => !self.label_sets.iter().all(has_label),
-            // It is a label of the querier itself.
+            // The label may belong to the querier itself, and to none of its stores.
             "query" if timed().next().is_some() => {
                 self.label_sets.iter().any(has_label) && !timed().any(|it| has_label(&it.labels))
             }
@@ -241,10 +241,10 @@ impl Announced {
     }
 }
 
-/// The further stores of a Thanos Query. Only their labels show them, or its own first time.
+/// The stores that a Thanos Query announces no times for, inferred from its labels and start time.
 fn timeless(timed: &BTreeSet<Inner>, label_sets: &[StoreLabels]) -> Vec<Inner> {
     let known = BTreeSet::from_iter(timed.iter().map(|inner| &inner.labels));
-    // It adds its own labels to each set.
+    // Thanos Query adds its own labels to each set.
     let mut unknown = Vec::from_iter(label_sets.iter().filter(|labels| {
         !known.contains(labels)
             && !known

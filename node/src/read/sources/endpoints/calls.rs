@@ -1,5 +1,5 @@
-//! The gRPC calls to a store. Their responses come as plain bytes: generated code would allocate
-//! for each label, and outside of the query's memory.
+//! The gRPC calls to a store. Responses arrive as plain bytes: generated code would allocate for
+//! each label, and outside the query's memory budget.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -28,7 +28,7 @@ const UNREACHABLE: [ErrorKind; 4] = [
     ErrorKind::NetworkUnreachable,
 ];
 
-/// The fields of Thanos' message that a reader needs.
+/// The fields of Thanos' `InfoResponse` that a reader needs.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(super) struct StoreInfoReply {
     #[prost(message, repeated, tag = "1")]
@@ -66,13 +66,13 @@ pub(super) struct TsdbInfo {
 pub(super) struct RawCall {
     pub path: &'static str,
     pub message: Bytes,
-    /// For each message of the response.
+    /// Size limit for each message of the response.
     pub response_bytes_max: usize,
     pub time_limit: Option<Duration>,
 }
 
 impl Store {
-    /// For a cluster that enforces tenancy.
+    /// The `thanos-tenant` header, for a granary cluster that enforces tenancy.
     fn named_tenants(&self) -> Option<AsciiMetadataValue> {
         let Owner::Labeled(TenantScope::Only(tenants)) = &self.entry.spec.owner else {
             return None;
@@ -81,7 +81,7 @@ impl Store {
         names.parse().ok().filter(|_| self.remembered().is_some_and(|it| it.announced.is_granary()))
     }
 
-    /// On the wire, a call with one response is a stream too.
+    /// Also serves unary calls: on the wire, a single response is a stream too.
     pub(super) async fn call(&self, call: &RawCall) -> Result<Response<Streaming<Bytes>>, Status> {
         let channel = self.channel().ok_or_else(|| Status::unavailable("it is down"))?;
         match self.call_on(channel, call).await {
@@ -113,7 +113,6 @@ impl Store {
     }
 }
 
-/// A failed call in words.
 pub(super) fn describe(status: &Status) -> String {
     let cause = std::iter::successors(status.source(), |error| Error::source(*error)).last();
     let text = shortened(&cause.map_or_else(|| status.message().to_owned(), ToString::to_string));

@@ -1,6 +1,6 @@
-//! Finds the stores that an entry stands for.
+//! Resolves a configured entry to its stores through DNS.
 //!
-//! Kubernetes takes a pod that is down out of DNS. So a store that has left DNS is not forgotten at
+//! Kubernetes removes a pod that is down from DNS. So a store that has left DNS is not forgotten at
 //! once, or queries would lack its data without a warning. Nor is it called any more: its address
 //! may belong to a pod of another tenant by now.
 
@@ -19,9 +19,9 @@ use super::file::EndpointEntry;
 use super::store::{Remembered, Store};
 
 const LOOK_UP_EVERY: Duration = Duration::from_secs(5);
-/// A store that has left DNS for so long, and that no other one has replaced, counts as removed.
+/// A store counts as removed this long after it left DNS, unless another one replaces it earlier.
 pub(super) const FORGET_AFTER: Duration = Duration::from_secs(15 * 60);
-/// A Deployment starts a new pod at most so long before it stops the old one.
+/// A Deployment starts a new pod at most this long before it stops the old one.
 const SURGE_MAX: Duration = Duration::from_secs(5 * 60);
 
 /// The stores of an entry. Dropping it ends their tasks.
@@ -33,17 +33,17 @@ pub(super) struct FoundStores {
 struct Discovery {
     around: Arc<Surroundings>,
     members: Mutex<BTreeMap<String, FoundStore>>,
-    /// Stands for the stores of a name that has had no address yet. It is always down.
+    /// A placeholder while the name has not resolved to any address. It is always down.
     unresolved: Arc<Store>,
 }
 
 struct FoundStore {
     store: Arc<Store>,
-    /// `None` unless DNS has it.
+    /// The task that watches the store; `None` while the store is not in DNS.
     watching: Option<JoinSet<()>>,
     added_at: Instant,
     left_at: Option<Instant>,
-    /// When it entered DNS, unless it has replaced another one since.
+    /// When the store entered DNS. Cleared once it has replaced another store.
     joined_at: Option<Instant>,
 }
 
@@ -162,7 +162,8 @@ impl FoundStore {
         self.store.fail(why);
     }
 
-    /// Shards of a Store Gateway announce the same, so only a later one replaces one, and once.
+    /// Whether this store replaces `other`, which left DNS. Store Gateway shards may announce the
+    /// same data, so a store must be a twin, or else be newer and replace only one.
     fn take_place_of(&mut self, other: &FoundStore, left_at: Instant) -> bool {
         let Some(theirs) = other.store.remembered().map(|it| it.announced) else { return true };
         let Some(own) = self.store.announced_if_up() else { return false };

@@ -20,20 +20,20 @@ use crate::scope::TenantScope;
 use crate::tenants::identity::tenants_named;
 use crate::tenants::otlp_file::on_or_off;
 
-/// Whose series a store has.
+/// Which tenant owns a store's series.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Owner {
-    /// The default tenant's, unless the store has tenants of its own.
+    /// No tenant is configured: the default tenant, unless the store has tenants of its own.
     Unnamed,
     One(TenantName),
-    /// The tenant label says it. Series of other tenants than these are not read.
+    /// Each series names its tenant in the tenant label. Tenants outside the scope are not read.
     Labeled(TenantScope),
 }
 
-/// An entry, with the texts of its files.
+/// A configured entry, with the contents of its token and TLS files.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Spec {
-    /// It may have a DNS prefix.
+    /// May have a prefix such as `dns+`.
     pub address: String,
     pub owner: Owner,
     /// Whether the operator says that all servers at the address have the same data.
@@ -48,7 +48,6 @@ pub(super) struct EndpointEntry {
     pub tls: Option<Arc<ClientConfig>>,
 }
 
-/// The endpoints of a node's configuration.
 pub(crate) struct EndpointsFile {
     flags: Vec<String>,
     inline: String,
@@ -61,7 +60,7 @@ pub(crate) struct EndpointsFile {
 struct FileContent {
     #[serde(deserialize_with = "or_default")]
     default_client_config: ClientSpec,
-    /// It is required, so that a file which is being written does not remove all endpoints.
+    /// Required, so that a half-written file does not remove all endpoints.
     endpoints: Option<Vec<FileEntry>>,
 }
 
@@ -77,7 +76,7 @@ struct FileEntry {
     group: bool,
     #[serde(deserialize_with = "or_default")]
     client_config: ClientSpec,
-    /// Every endpoint is strict.
+    /// Accepted and ignored: every endpoint is strict.
     #[serde(rename = "strict")]
     _strict: Option<IgnoredAny>,
     #[serde(rename = "service_config")]
@@ -151,7 +150,7 @@ impl EndpointsFile {
         self.current.subscribe()
     }
 
-    /// What all nodes must have alike, one endpoint in each line. It has no secret.
+    /// The settings that must be equal on all nodes, one endpoint per line, without secrets.
     pub(crate) fn text(&self) -> Option<String> {
         let entries = self.current.borrow();
         let lines = entries.iter().map(|it| format!("{}={}", it.spec.owner, it.spec.address));
@@ -160,7 +159,7 @@ impl EndpointsFile {
         (!lines.is_empty()).then(|| lines.join("\n"))
     }
 
-    /// Reads it again; whether it has changed. After an error the old endpoints stay.
+    /// Rereads the configuration, and returns whether it changed. An error keeps the old endpoints.
     pub(crate) fn reload(&self) -> Result<bool, String> {
         let (flag, text) = if self.path != PathBuf::new() {
             (format!("--endpoint.sd-config-file={}", self.path.display()), read_file(&self.path))
@@ -233,12 +232,13 @@ impl FileEntry {
         let address = self.address.replacen("dnsdualstack+", "dns+", 1);
         let mut address = address.as_str();
         if self.group {
-            // Any one server has all data, so the name needs no lookup of ours.
+            // Any one server of a group has all data, so we need not resolve the name to all.
             address = address.trim_start_matches("dns:///").trim_start_matches("dns+");
         }
         host_of(address).map_err(|why| format!("address {why}"))?;
         let own = &self.client_config;
-        // As in Thanos: own TLS settings drop the default's name, and `enabled` drops all of it.
+        // As in Thanos, an entry's TLS settings override the default server name, and setting
+        // `enabled` overrides all TLS defaults.
         let has_own_tls = own.tls_config != Tls::default();
         let inherited = default.server_name.clone().filter(|_| !has_own_tls);
         let server_name = own.server_name.clone().or(inherited);

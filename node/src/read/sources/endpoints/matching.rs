@@ -1,4 +1,4 @@
-//! Decides whether a store may have series of a selection, and what to ask it. Pure functions.
+//! Decides whether a store may have series of a selection, and which matchers to send to it.
 
 use std::borrow::Cow;
 
@@ -10,15 +10,14 @@ use super::file::Owner;
 use crate::read::context::label_rules::by_external;
 use crate::scope::TenantScope;
 
-/// A call has a matcher `!=` on this label for each cluster that it has passed. No series has the
-/// label, and Thanos Query forwards matchers, although it drops the metadata of a call.
+/// Prevents loops: a call has a `!=` matcher on this label for each cluster that it has passed. No
+/// series has the label. Thanos Query forwards matchers, whereas it drops gRPC metadata.
 pub(crate) const VIA_LABEL: &str = "__granary_via__";
-/// Before another value of that label: a cluster that a caller reads itself, with its tenants.
+/// Prefix of a [`VIA_LABEL`] value that names a cluster which a caller already reads directly.
 pub(super) const VIA_BESIDE: &str = "beside:";
-/// The same for a replica label, if the caller accepts one server of each HA pair.
+/// Prefix of a value that names a replica label: the caller accepts one server of each HA pair.
 pub(super) const VIA_PAIR: &str = "pair:";
 
-/// A store as far as it is known.
 #[derive(Clone, Copy)]
 pub(super) struct KnownStore<'s> {
     pub owner: &'s Owner,
@@ -26,12 +25,12 @@ pub(super) struct KnownStore<'s> {
     pub tenant: &'s TenantName,
     pub tenant_label: &'s str,
     pub announced: Option<&'s Announced>,
-    /// For how long it has been down. It may have got so much more data.
+    /// How long the store has been down. Its time range may have grown by this much.
     pub down_ms: i64,
 }
 
 impl KnownStore<'_> {
-    /// The matchers of the calls that together find the selected series. No series is in two.
+    /// The matchers for each call. The calls are disjoint, and together find all selected series.
     pub(super) fn selectors_for(self, selection: &Selection) -> Vec<Vec<Matcher>> {
         let mut all = self.by_tenant(selection);
         all.retain(|matchers| self.may_have(matchers, selection));
@@ -73,7 +72,7 @@ impl KnownStore<'_> {
     }
 }
 
-/// Takes the clusters that a read has passed out of its selection.
+/// Separates the [`VIA_LABEL`] matchers from the rest of a selection.
 pub(crate) fn split_via(selection: &Selection) -> (Vec<Matcher>, Cow<'_, Selection>) {
     let is_via = |it: &Matcher| it.name() == VIA_LABEL && it.op() == MatchOp::NotEqual;
     if !selection.matchers.iter().any(|it| is_via(it) && it.matches_empty()) {

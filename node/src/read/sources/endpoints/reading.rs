@@ -1,4 +1,4 @@
-//! Reads the stores that may have series of a selection, beside the cluster's own sources.
+//! Reads the external stores that may have series of a selection.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,12 +28,12 @@ use crate::read::context::{
 
 /// A year of one series that is scraped every five seconds fits.
 const MESSAGE_BYTES_MAX: usize = 32 << 20;
-/// Messages are unpacked together once they have so many bytes.
+/// Messages are unpacked in batches of this size.
 const BATCH_BYTES: usize = 256 << 10;
-/// What a message costs beside its bytes, so that a stream of empty ones ends too.
+/// Overhead charged per message, so that an endless stream of empty ones exhausts the budget.
 const MESSAGE_BYTES: usize = 64;
 
-/// What [`EndpointReach::OnlyWarn`] says of a store. Version 0.5 looks for these words.
+/// The warning for [`EndpointReach::OnlyWarn`]. Version 0.5 looks for these words.
 const NOT_DELETED: &str =
     "may have such series too. They are not deleted, and queries still show them";
 
@@ -43,12 +43,12 @@ pub(crate) struct Reachable {
     reach: EndpointReach,
     own_id: String,
     around: Arc<Surroundings>,
-    /// Why stores were too slow, by their addresses. Further reads do not wait for them.
+    /// The stores that timed out, by address, with the error. Later reads do not wait for them.
     missed: Mutex<BTreeMap<String, String>>,
 }
 
 impl Endpoints {
-    /// `None` if the query reads none.
+    /// `None` if the query reads no endpoints.
     pub(crate) fn reachable(&self, reach: EndpointReach) -> Option<Reachable> {
         let stores =
             Some(self.stores()).filter(|all| reach != EndpointReach::Nowhere && !all.is_empty())?;
@@ -117,7 +117,6 @@ struct StoreReply {
     warnings: Vec<String>,
 }
 
-/// One read of the stores.
 #[derive(Clone, Copy)]
 struct StoresRead<'a> {
     context: &'a ReadContext,
@@ -162,7 +161,7 @@ impl StoresRead<'_> {
         Ok(Fetched { parts, notices })
     }
 
-    /// The labels in which servers may differ, if one of them is enough for the first caller.
+    /// The replica labels for which the original caller accepts one server of each HA pair.
     fn pair_labels(self) -> Vec<String> {
         let own = match self.reachable.reach {
             EndpointReach::OneOfEachPair => &self.reachable.around.replica_labels,
@@ -170,7 +169,7 @@ impl StoresRead<'_> {
         };
         let sent = self.via.iter().filter_map(|it| it.value().strip_prefix(VIA_PAIR));
         let all = own.iter().map(String::as_str).chain(sent);
-        // The values of a replica label are the servers themselves.
+        // A query for the values of a replica label needs every server.
         let all =
             all.filter(|label| !matches!(self.wanted, WantedData::Texts(name) if name == *label));
         all.map(str::to_owned).collect()
@@ -180,7 +179,8 @@ impl StoresRead<'_> {
         TimeRange { start_ms: self.selection.start_ms, end_ms: self.selection.end_ms }
     }
 
-    /// Without the clusters beside it, calls in a mesh would take every path through it.
+    /// The `via` matchers for a call. They also name the clusters that this node reads directly, or
+    /// calls in a mesh of clusters would follow every path through it.
     fn via_for(self, store: &Store, announced: &Announced) -> Vec<Matcher> {
         let mut all = BTreeSet::from_iter(self.via.iter().map(|it| it.value().to_owned()));
         all.insert(self.reachable.own_id.clone());
@@ -239,7 +239,7 @@ impl StoresRead<'_> {
     fn needs(self, store: &Store) -> bool {
         let announced = store.remembered().map(|it| it.announced);
         let is_skipped = announced.is_some_and(|it| {
-            // Such a cluster would return nothing, so it does not matter if it is down.
+            // A cluster in `via` would return nothing, so it does not matter if it is down.
             let mut via = self.via.iter().map(|via| match store.has_labeled_tenants() {
                 true => via.value().trim_start_matches(VIA_BESIDE),
                 false => via.value(),
@@ -260,7 +260,7 @@ impl StoresRead<'_> {
         let reads_all = self.context.request.scope == TenantScope::All;
         let may_be_foreign = match &store.entry.spec.owner {
             Owner::Labeled(scope) => *scope != TenantScope::All || !reads_all,
-            // It may read this cluster, and the call cannot say that it comes from here.
+            // Thanos Query may read this cluster, and a metadata call cannot carry `via`.
             Owner::Unnamed | Owner::One(_) => {
                 !reads_all && store.remembered().is_some_and(|it| it.announced.is_thanos_query())
             }
@@ -278,7 +278,7 @@ impl StoresRead<'_> {
         let until = self.context.half_of_the_time();
         let read = timeout_at(until, async {
             let announced = store.when_up().await?;
-            // Its first call may have shown that it has none of the series.
+            // The store's first announcement may just have shown that it has none of the series.
             let selectors = Some(store).filter(|it| self.needs(it)).into_iter();
             let selectors = selectors.flat_map(|store| store.selectors_for(self.selection));
             let calls = selectors.map(|matchers| self.read(store, &announced, matchers, until));
@@ -298,7 +298,7 @@ impl StoresRead<'_> {
         read.unwrap_or(Err(ReadError::Canceled))
     }
 
-    /// One call, or more if the store needs them.
+    /// Reads one selector from a store. Some errors need further calls with other options.
     async fn read(
         self,
         store: &Store,
@@ -313,7 +313,7 @@ impl StoresRead<'_> {
             wanted,
             matchers: &matchers,
             via: &self.via_for(store, announced),
-            // Otherwise it does not say that it has no stores left.
+            // Otherwise Thanos Query does not report that it has no stores left.
             is_strict: announced.is_thanos_query(),
             has_extremes: true,
         };
@@ -332,7 +332,7 @@ impl StoresRead<'_> {
         };
         found.warnings.retain(|why| !wanted.is_absent_by(why));
         if announced.is_thanos_query() {
-            // It may have dropped a store since its last announcement.
+            // Thanos Query may have dropped a store since its last announcement.
             let mut now = store.info().await.map_err(ReadError::Unavailable)?;
             now.follow(announced, store.around.clock.now_ms());
             found.warnings.extend(self.why_incomplete(&now, &matchers));
@@ -340,8 +340,8 @@ impl StoresRead<'_> {
         Ok(vec![found])
     }
 
-    /// Downsampled histograms have no minimum or maximum, and a Store Gateway fails if it is asked
-    /// for them. So the first call finds the floats, and the second one reads them.
+    /// Downsampled histograms have no minimum or maximum, and a Store Gateway fails if a call
+    /// requests them. So the first call omits them, and the second rereads the floats with them.
     async fn read_histograms_apart(
         self,
         store: &Store,
@@ -427,7 +427,7 @@ impl StoresRead<'_> {
         if status.code() != Code::ResourceExhausted || !call.announced.is_granary() {
             return ReadError::Unavailable(describe(status));
         }
-        // It has the same kind of limit as this node, so a smaller piece of the query may fit.
+        // granary has the same kind of limit as this node, so a smaller piece of the query may fit.
         self.context.slot.note_refusal();
         ReadError::Limit(describe(status))
     }

@@ -12,19 +12,18 @@ use super::unpacking::{COARSE_MS, FINE_MS, MessageKind};
 use crate::read::context::label_rules::present;
 use crate::read::context::scope::op_number;
 
-/// Series in one message. Thanos does not limit the bytes of a batch, so long ones come singly.
+/// Series per message. Thanos does not limit a batch's bytes, so long ranges are not batched.
 const BATCH_SERIES: i64 = 64;
 const BATCHED_RANGE_MS_MAX: i64 = 3 * 3_600_000;
-/// Prometheus' first and last time. A sidecar cannot pass on others.
+/// Prometheus' limit on timestamps. A sidecar cannot forward times beyond it.
 const TIME_MS_MAX: i64 = 9_223_309_901_257_974_000;
 
-/// What a read wants of the selected series.
 #[derive(Clone, Copy)]
 pub(super) enum WantedData<'a> {
     Series,
     /// The values of a label, or the names if it is "".
     Texts(&'a str),
-    /// Of one family, or of all if it is "".
+    /// The metadata of one family, or of all if the name is "".
     Metadata(&'a str),
 }
 
@@ -40,19 +39,19 @@ impl WantedData<'_> {
 #[derive(Clone, Copy)]
 pub(super) struct StoreCall<'a> {
     pub announced: &'a Announced,
-    /// Its matchers do not count.
+    /// Its matchers are ignored in favour of `matchers`.
     pub selection: &'a Selection,
     pub wanted: WantedData<'a>,
     pub matchers: &'a [Matcher],
     /// The matchers on [`VIA_LABEL`].
     pub via: &'a [Matcher],
-    /// Whether it gets an error instead of a partial response.
+    /// Whether the store must return an error instead of a partial response.
     pub is_strict: bool,
-    /// Whether it asks for the minimum and maximum of downsampled data.
+    /// Whether to request the minimum and maximum of downsampled data.
     pub has_extremes: bool,
 }
 
-/// The path, the message, and what comes back.
+/// The gRPC path, the request, and the kind of the response's messages.
 type EncodedCall = (&'static str, Vec<u8>, MessageKind);
 
 impl StoreCall<'_> {
@@ -88,7 +87,7 @@ impl StoreCall<'_> {
         }
     }
 
-    /// The clusters that a querier must not ask again.
+    /// The matchers that name the clusters which a querier must not call again.
     fn passed(self) -> Vec<Matcher> {
         self.via.iter().filter(|_| self.announced.is_querier()).cloned().collect()
     }
@@ -113,8 +112,8 @@ impl StoreCall<'_> {
         format!("{{{}}}", Vec::from_iter(texts).join(","))
     }
 
-    /// With a matcher, a store has to read series instead of its index. So none is added
-    /// needlessly, and the passed clusters travel as replica labels.
+    /// A matcher makes a store read series instead of just its index. So this adds matchers only
+    /// where needed, and sends the `via` values in `without_replica_labels`.
     fn for_labels(self, name: &str) -> EncodedCall {
         let mut matchers = self.matchers.to_vec();
         let may_ask_prometheus =
@@ -186,7 +185,7 @@ fn is_plain(name: &str) -> bool {
         && !name.starts_with(|it: char| it.is_ascii_digit())
 }
 
-/// Adds what a sidecar needs: it refuses a selector that has only its external labels.
+/// Adds `__name__!=""` if needed: a sidecar rejects a selector with only its external labels.
 fn with_name(mut matchers: Vec<Matcher>) -> Vec<Matcher> {
     if !matchers.iter().any(|it| it.name() == METRIC_NAME && !it.matches_empty()) {
         matchers.push(present(METRIC_NAME));

@@ -14,9 +14,8 @@ pub(super) struct SeenServers(Vec<(Arc<Announced>, i64)>);
 
 impl SeenServers {
     /// Records the responses to simultaneous calls. Only a difference among those proves several
-    /// servers, since one server may change its labels over time.
-    ///
-    /// A server that stops responding may be down, so it counts as long as one that has left DNS.
+    /// servers, since one server may change its labels over time. A server that stops responding
+    /// may just be down, so it is kept for [`FORGET_AFTER`].
     pub(super) fn record(&mut self, responses: Vec<Announced>, now_ms: i64) {
         for response in responses {
             self.0.retain(|(known, _)| !is_same_server(known, &response));
@@ -30,7 +29,7 @@ impl SeenServers {
         self.0.iter().map(|(announced, _)| &**announced)
     }
 
-    /// Whether it does not matter which of them responds.
+    /// Whether all servers have the same data, so that any of them may respond.
     pub(super) fn are_twins(&self, replica_labels: &[String]) -> bool {
         self.0.array_windows().all(|[one, other]| one.0.is_twin_of(&other.0, replica_labels))
     }

@@ -27,7 +27,7 @@ use crate::config::endpoints::host_of;
 use crate::env::StoreAddress;
 use crate::read::context::ReadError;
 
-/// granary has these keys in its response to `Info`.
+/// gRPC metadata keys in granary's response to `Info`.
 pub(crate) const CLUSTER_KEY: &str = "granary-cluster";
 pub(crate) const TENANT_LABEL_KEY: &str = "granary-tenant-label";
 /// Time between two calls of `Info` while the store is up, and while it is down.
@@ -44,10 +44,9 @@ static INFO: RawCall = RawCall {
 const PROBE_EVERY: Duration = Duration::from_secs(3 * 60);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const PROBE_CONNECTIONS: usize = 6;
-/// Most label sets that the status shows for a store.
 const SHOWN_SETS_MAX: usize = 20;
 
-/// What a store has announced last, and when. Only a change of the former is worth saving.
+/// A store's last announcement and its time. Equality ignores the time, to avoid needless saves.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Remembered {
     pub announced: Arc<Announced>,
@@ -146,7 +145,7 @@ impl Store {
         }
     }
 
-    /// Empty if no server at its address may have the series.
+    /// The matchers for each call; empty if no server at this address may have the series.
     pub(super) fn selectors_for(&self, selection: &Selection) -> Vec<Vec<Matcher>> {
         let Status { remembered, health } = &*self.status.borrow();
         let down_ms = match (remembered, health) {
@@ -167,7 +166,7 @@ impl Store {
         matching > 0 && (matching < servers.iter().count() || !servers.are_twins(replica_labels))
     }
 
-    /// What it announces, once its first call has ended; or why it is down.
+    /// Waits for the first `Info` call to end. Returns the announcement, or why the store is down.
     pub(super) async fn when_up(&self) -> Result<Arc<Announced>, ReadError> {
         let mut changes = self.status.subscribe();
         let tried = changes.wait_for(|it| !matches!(it.health, StoreHealth::Untried)).await;
@@ -184,7 +183,6 @@ impl Store {
         ReadError::Unavailable(self.failure().unwrap_or_default().0)
     }
 
-    /// Never returns.
     pub(super) async fn keep_watching(self: Arc<Store>) {
         let mut probed_at = Instant::now();
         loop {
@@ -216,9 +214,10 @@ impl Store {
         })
     }
 
-    /// Some load balancers choose a server for each connection, and others for each call.
+    /// Detects several servers behind the address. Some load balancers choose a server for each
+    /// connection and others for each call, so this makes two calls on each of several connections.
     async fn probe(&self, announced: &Announced) {
-        // The labels of these do not show whether two of them have the same data.
+        // The labels of these components do not show whether two servers have the same data.
         let is_exempt =
             announced.is_querier() || self.entry.spec.is_group && announced.component == "receive";
         let connections = if is_exempt { 0 } else { PROBE_CONNECTIONS };
@@ -239,7 +238,7 @@ impl Store {
 
     pub(super) fn connect(&self) -> Result<Channel, String> {
         let EndpointEntry { spec, tls } = &*self.entry;
-        // An ingress routes by the name, which its addresses do not tell.
+        // An ingress routes by host name, so use the configured name and not the resolved IP.
         let named = match Seed::of(&spec.address) {
             Seed::Addresses(_) => &spec.address,
             Seed::Plain(_) | Seed::ServiceAddresses(_) | Seed::ServiceNames(_) => &self.address,
@@ -256,7 +255,6 @@ impl Store {
         self.info().await
     }
 
-    /// What it announces now.
     pub(super) async fn info(&self) -> Result<Announced, String> {
         self.announced_in(self.call(&INFO).await).await
     }
@@ -323,7 +321,7 @@ impl Store {
         }
     }
 
-    /// Takes over what a Thanos Query that it replaces has lost, or has reached until its end.
+    /// Inherits the stores that a replaced Thanos Query had reached or lost, for later warnings.
     pub(super) fn inherit(&self, other: &Announced) {
         self.status.send_modify(|status| {
             if let Some(own) = &mut status.remembered {
@@ -345,7 +343,7 @@ impl Store {
         });
     }
 
-    /// Lets the reads go on that wait for its first call.
+    /// Marks an untried store as down, which releases the reads that wait for its first call.
     pub(super) fn end_waiting(&self, why: &str) {
         self.status.send_modify(|status| {
             if matches!(status.health, StoreHealth::Untried) {

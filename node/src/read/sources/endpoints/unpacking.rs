@@ -1,5 +1,5 @@
-//! Checks and packs the responses of a store. They are outside input: a store may send any bytes,
-//! and series that nobody has asked for.
+//! Checks and packs the responses of a store. They are untrusted input: a store may send any bytes,
+//! and series that do not match the request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,12 +19,12 @@ use super::announced::StoreLabels;
 use super::calls::shortened;
 use crate::read::context::{ReadError, held_bytes};
 
-/// The resolutions of Thanos.
+/// Thanos' downsampling resolutions.
 pub(super) const FINE_MS: i64 = 5 * 60_000;
 pub(super) const COARSE_MS: i64 = 3_600_000;
 /// Most warnings of one response that are passed on.
 const WARNINGS_MAX: usize = 8;
-/// Memory of a series, a chunk or a text beside its bytes in a message, and of a tenant.
+/// Memory overhead per series, chunk or string, and per tenant.
 const ITEM_BYTES: u64 = 48;
 const TENANT_BYTES: u64 = 1024;
 
@@ -32,7 +32,6 @@ const HISTOGRAMS: [u8; 2] = [ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
 
 type LabelPairs<'m> = Vec<[&'m [u8]; 2]>;
 
-/// The kind of a call's messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MessageKind {
     Series { labels_only: bool, resolution_max_ms: i64, has_extremes: bool },
@@ -41,13 +40,13 @@ pub(super) enum MessageKind {
     Metadata,
 }
 
-/// What one call has returned.
 #[derive(Default)]
 pub(super) struct Unpacked {
     /// By tenant and resolution.
     packers: BTreeMap<(TenantName, i64), SeriesPacker>,
     pub series: usize,
-    /// For a call of series without extremes, the metrics that were left out as they have some.
+    /// Label names or values. In a series call without extremes: the metrics that were skipped
+    /// because they have downsampled floats.
     pub texts: BTreeSet<String>,
     pub metadata: BTreeSet<MetadataEntry>,
     pub warnings: BTreeSet<String>,
@@ -64,13 +63,13 @@ pub(super) struct Unpacker {
     pub content: MessageKind,
     /// Series that do not match are dropped.
     pub matchers: Vec<Matcher>,
-    /// A series without such a label may match by its value here.
+    /// Labels that the store matches on, although its series lack them.
     pub implied: StoreLabels,
     /// The tenant of all series, or of those without the tenant label.
     pub tenant: TenantName,
     /// Set if this label names the tenant.
     pub tenant_label: Option<String>,
-    /// `--receive.split-tenant-label-name`. Written copies of a series have lost that label.
+    /// `--receive.split-tenant-label-name`. Remote write strips this label, so reads do too.
     pub split_label: String,
     pub budget: Arc<Budget>,
     pub found: Unpacked,
@@ -176,7 +175,7 @@ impl Unpacker {
         }
     }
 
-    /// Writes the stored labels, and returns the tenant; `None` if the series was not asked for.
+    /// Encodes the labels into `scratch` and returns the tenant; `None` if a matcher fails.
     fn take_labels(
         &self,
         scratch: &mut UnpackBuffers<'_>,
@@ -232,7 +231,7 @@ impl Unpacker {
         if !views.is_empty() {
             self.pack((tenant.clone(), 0), labels, views)?;
         }
-        // The reader takes a downsampled series for that of one block, whose chunks do not overlap.
+        // The reader assumes that a downsampled series has no overlapping chunks, so split it.
         downsampled.sort_by_key(|(resolution_ms, times, _)| (*resolution_ms, *times));
         for run in downsampled.chunk_by(|a, b| a.0 == b.0 && a.1[1] < b.1[0]) {
             let views = run.iter().map(|(_, [min_ms, max_ms], data)| ChunkView {
@@ -311,7 +310,7 @@ fn parts_of(message: &[u8]) -> Result<[Option<ChunkView<'_>>; 6], ReadError> {
         let view = view.insert(ChunkView { min_ms, max_ms, encoding: 1, data: &[] });
         for field in fields(part) {
             match field? {
-                // Thanos counts from 0, and passes on encodings that it has no name for.
+                // Thanos numbers encodings from 0, and forwards those that it has no name for.
                 (1, Field::Varint(kind)) => view.encoding = kind.min(100) as u8 + 1,
                 (2, Field::Bytes(data)) => view.data = data,
                 _ => {}
@@ -328,7 +327,6 @@ fn has_downsampled_floats(chunks: &[&[u8]]) -> Result<bool, ReadError> {
     })
 }
 
-/// Decodes the times of a chunk.
 fn decode_times(chunk: ChunkView<'_>, decoded: &mut (Vec<i64>, Vec<f64>)) -> Result<(), ReadError> {
     let (times, values) = decoded;
     times.clear();
@@ -342,8 +340,8 @@ fn decode_times(chunk: ChunkView<'_>, decoded: &mut (Vec<i64>, Vec<f64>)) -> Res
     Ok(())
 }
 
-/// A raw chunk with the times of its samples; `None` if it has none. Damage must show now, while
-/// the query can still go on without the store.
+/// Validates a raw chunk and narrows its times to its samples; `None` if it is empty. Damage must
+/// be detected now, while the query can still go on without the store.
 fn checked<'m>(
     chunk: ChunkView<'m>,
     decoded: &mut (Vec<i64>, Vec<f64>),
@@ -360,7 +358,7 @@ fn checked<'m>(
 /// The resolution, the times and the data of a downsampled chunk.
 type Aggregated = (i64, [i64; 2], Vec<u8>);
 
-/// A response does not name the resolution. All windows but a chunk's last end at a multiple of it.
+/// Infers the resolution, which a response omits: all windows but the last end at a multiple of it.
 fn aggregated(
     parts: [Option<ChunkView<'_>>; 5],
     resolution_max_ms: i64,
@@ -395,7 +393,7 @@ fn exemplar_of(message: &[u8]) -> Result<Exemplar, ReadError> {
     Ok(exemplar)
 }
 
-/// The fields of a message. They end after an error.
+/// Iterates over the fields of a protobuf message, and stops after an error.
 fn fields(mut rest: &[u8]) -> impl Iterator<Item = Result<(u64, Field<'_>), ReadError>> {
     std::iter::from_fn(move || {
         let field = (!rest.is_empty()).then(|| take_field(&mut rest))?;
@@ -414,7 +412,7 @@ fn repeated(message: &[u8], number: u64) -> impl Iterator<Item = Result<&[u8], R
     })
 }
 
-/// The texts or messages with the numbers 1 to `N`.
+/// The length-delimited fields with the numbers 1 to `N`.
 fn first_fields<const N: usize>(message: &[u8]) -> Result<[&[u8]; N], ReadError> {
     let mut found = [&[][..]; N];
     for field in fields(message) {

@@ -1,4 +1,4 @@
-//! Splits an answer into messages.
+//! Splits the response to a select into messages.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ pub const MESSAGE_SERIES_MAX: usize = 1024;
 /// connection, so messages are short.
 pub const MESSAGE_BYTES: usize = 512 << 10;
 
-/// So many groups give the expected size of a message.
+/// The number of groups from which the size of a message is estimated.
 const GROUPS_COUNTED: usize = 16;
 
 /// The responses to the selects of one call, in order.
@@ -49,11 +49,10 @@ impl Responses {
     }
 }
 
-/// The messages of an answer, made one by one. A series that does not fit into one message
-/// continues in the next.
+/// Builds the messages of a response one by one. A series may continue in the next message.
 pub struct SelectMessages {
     parts: VecDeque<PackedSeries>,
-    /// What comes next of the first part.
+    /// The position of the next chunk within the first part.
     group: usize,
     series: usize,
     chunk: usize,
@@ -90,7 +89,7 @@ impl SelectMessages {
         SeriesList { series, is_last: self.has_ended }
     }
 
-    /// Appends the next series with the chunks that fit, or else moves on to where it is.
+    /// Appends the next series with the chunks that fit. Returns `false` if it appended nothing.
     fn put_next(&mut self, out: &mut Vec<u8>) -> bool {
         let Some(part) = self.parts.front() else {
             self.has_ended = true;

@@ -19,7 +19,7 @@ use super::{BlockRange, ROW_BYTES, UsageAmount, UsageQuestion, UsageSums};
 use crate::read::context::{QuerySlot, ReadError};
 use crate::read::sources::stored::StaleList;
 
-/// Blocks of the bucket that are read side by side.
+/// Limit on concurrent reads of bucket blocks.
 const READS_MAX: usize = 4;
 const RANGE_STEP_MS: i64 = 300_000;
 
@@ -36,13 +36,12 @@ pub(crate) struct BlockMeter {
     pub cache: UsageCache,
 }
 
-/// One report's pass over the blocks.
 struct UsagePass {
     meter: Arc<BlockMeter>,
     /// `None` for the local blocks.
     bucket: Option<Arc<BucketIndex>>,
     question: UsageQuestion,
-    /// The tombstones of the question's change.
+    /// The tombstones before and after [`UsageQuestion::change`].
     change: OnceLock<[Vec<Tombstone>; 2]>,
     budget: Arc<Budget>,
     sums: Mutex<UsageSums>,
@@ -130,7 +129,7 @@ impl UsagePass {
                         grouping: grouping.clone(),
                     });
                 } else if grouping.selectors.iter().any(Vec::is_empty) {
-                    // Marked blocks are not read, so only a report of all series has them.
+                    // Blocks marked for deletion are not read: only unfiltered reports count them.
                     sums.marked_bytes += scaled(block.span.bytes, self.share_of(&block));
                 }
             }
@@ -159,7 +158,7 @@ impl UsagePass {
         self.share_between(block.span.from_ms, block.span.to_ms)
     }
 
-    /// The part of this time that the report covers.
+    /// The fraction of `from_ms..to_ms` that the report covers.
     fn share_between(&self, from_ms: i64, to_ms: i64) -> f64 {
         let UsageQuestion { start_ms, end_ms, .. } = self.question;
         let covered_ms = to_ms.min(end_ms).saturating_sub(from_ms.max(start_ms));
@@ -187,7 +186,7 @@ impl UsagePass {
         })
     }
 
-    /// The selected bytes that a block keeps. Only the cutoffs that lie after it erase from it.
+    /// The selected bytes that a block keeps. A cutoff erases only from blocks that end before it.
     async fn kept_bytes(&self, job: &BlockJob, cutoffs: &[Tombstone]) -> Result<i64, ReadError> {
         let erasing = cutoffs.iter().filter(|it| job.block.span.to_ms <= it.end_ms + 1);
         let all = job.grouping.tombstones.all().iter().chain(erasing);
@@ -204,7 +203,8 @@ impl UsagePass {
             let saved = self.kept_bytes(&job, before).await? - self.kept_bytes(&job, after).await?;
             self.sums.lock().saved_bytes += saved;
         }
-        // New series fill only the end of a block. Rounding keeps the ranges of the others equal.
+        // New series fill only the end of a block, so start at the first sample. Rounding down
+        // keeps the ranges of full blocks equal.
         let first_ms = usage.groups.iter().map(|group| group.times_ms.0).min();
         let late_ms = first_ms.map_or(0, |ms| ms.saturating_sub(span.from_ms).max(0));
         let mut range = BlockRange {
