@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use proto::TenantName;
+use proto::histogram::{CounterResetHint, FloatHistogram};
 use proto::tombstones::{DeletedTimes, Tombstone, Tombstones};
 
 use crate::StorageError;
@@ -133,14 +134,70 @@ fn trim_windows(
             Ok(samples)
         };
         let (max, mut counter) = (slice(parts.max)?, slice(parts.counter)?);
+        let [count, min] = [slice(parts.count)?, slice(parts.min)?];
+        let first = FirstWindow { start_ms: side[0].0, count: &count, min: &min, max: &max };
+        let estimate = if is_first { None } else { first.estimate(&parts, &counter) };
         close_counter(&mut counter, &max, [is_first, is_last]);
-        let all = [slice(parts.count)?, slice(parts.sum)?, slice(parts.min)?, max, counter];
+        match (estimate, counter.first_mut()) {
+            (Some(first @ (_, Value::Float(_))), Some(old)) => *old = first,
+            (estimate, _) => drop(counter.splice(..0, estimate)),
+        }
+        let all = [count, slice(parts.sum)?, min, max, counter];
         let all = all.map(encode);
         let [count, sum, min, max, counter] = all.each_ref().map(|it| it.as_ref().map(Chunk::view));
         let data = Aggregates { count, sum, min, max, counter }.encode().into();
         chunks.push(Chunk { min_ms, max_ms, encoding: ENCODING_AGGREGATES, data });
     }
     Ok(chunks)
+}
+
+/// The aggregates of a chunk's first window, after the windows before it were removed.
+struct FirstWindow<'w> {
+    start_ms: i64,
+    count: &'w [(i64, Value)],
+    min: &'w [(i64, Value)],
+    max: &'w [(i64, Value)],
+}
+
+impl FirstWindow<'_> {
+    /// The first raw sample of the counter, as a series that begins in this window would have it.
+    /// Without it, a rate would lack the window's increase. Its time is the earliest possible one,
+    /// so that a later deletion cannot miss the window.
+    fn estimate(&self, all: &Aggregates<'_>, counter: &[(i64, Value)]) -> Option<(i64, Value)> {
+        let (&(end_ms, Value::Float(count)), (_, last)) =
+            self.count.first().zip(counter.first())?
+        else {
+            return None;
+        };
+        let earlier = samples_of(all.counter?).ok()?;
+        let (_, before) = earlier.iter().rfind(|(time_ms, _)| *time_ms < end_ms)?;
+        let value = match (before, last, self.min.first().zip(self.max.first())) {
+            _ if count <= 1.0 || self.start_ms >= end_ms => return None,
+            (
+                Value::Float(before),
+                Value::Float(last),
+                Some(((_, Value::Float(min)), (_, Value::Float(max)))),
+            ) => {
+                // After a reset within the window, the extremes would overstate its increase.
+                Value::Float(Some(max - (max - min).min(last - before)).filter(|it| it <= max)?)
+            }
+            // Thanos stores no first raw sample of a histogram. Readers know its chunks by that.
+            (Value::Histogram(before), Value::Histogram(last), _)
+                if earlier.len() > samples_of(all.count?).ok()?.len()
+                    && last.counter_reset_hint != CounterResetHint::Gauge =>
+            {
+                let mut increase = FloatHistogram::clone(last);
+                increase.subtract(before).ok()?;
+                increase.scale((count - 1.0) / count);
+                let mut first = FloatHistogram::clone(last);
+                first.subtract(&increase).ok()?;
+                first.counter_reset_hint = last.counter_reset_hint;
+                Value::Histogram(first.into())
+            }
+            _ => return None,
+        };
+        Some((self.start_ms, value))
+    }
 }
 
 /// A counter of floats begins and ends with a raw value, and includes all resets in between. This

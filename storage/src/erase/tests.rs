@@ -82,3 +82,42 @@ fn a_deleted_spike_leaves_no_trace_in_the_downsampled_counter() {
         assert_eq!(counter, ms as f64);
     }
 }
+
+/// The values of the counter of floats or histograms, and how it would be if the series began at
+/// the cutoff.
+fn counters_after_cutoff(value: impl Fn(i64) -> Value) -> [Vec<(i64, f64)>; 2] {
+    let windows_from = |first_ms: i64| {
+        let mut writer = ChunkWriter::default();
+        (first_ms..100).for_each(|ms| writer.push(ms, &value(ms)));
+        downsample(&writer.finish(), RESOLUTION_MS).unwrap()
+    };
+    let trimmed = trim(windows_from(0), &times(&[(0, 39)]), RESOLUTION_MS).unwrap();
+    [trimmed, windows_from(40)].map(|chunks| {
+        let counter = Aggregates::of(chunks[0].view()).unwrap().counter.unwrap();
+        let all = samples_of(counter).unwrap().into_iter().map(|(ms, value)| match value {
+            Value::Float(value) => (ms, value),
+            Value::Histogram(histogram) => (ms, histogram.count),
+        });
+        all.collect()
+    })
+}
+
+#[test]
+fn a_cutoff_is_like_the_start_of_a_series() {
+    let [found, expected] = counters_after_cutoff(|ms| Value::Float((1_000 + ms * ms) as f64));
+    assert_eq!(found, expected);
+    let [found, expected] = counters_after_cutoff(|ms| {
+        let count = 1_000.0 + 10.0 * ms as f64;
+        let histogram = FloatHistogram { count, zero_count: count, ..FloatHistogram::default() };
+        Value::Histogram(histogram.into())
+    });
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn a_reset_just_after_a_cutoff_adds_no_increase() {
+    let value = |ms: i64| Value::Float(if ms < 45 { 1e6 + ms as f64 } else { (ms - 44) as f64 });
+    let [found, expected] = counters_after_cutoff(value).map(|it| it[it.len() - 2].1 - it[0].1);
+    // It also has the step into the first window.
+    assert_eq!(found, expected + 1.0);
+}
