@@ -250,7 +250,9 @@ async function post(path: string, form: URLSearchParams, signal: AbortSignal): P
 }
 
 async function strings(path: string, params: Params): Promise<Names> {
-  const { data, warnings } = await envelope(`${path}?${formOf(params)}`, {});
+  // Browsing must not make metrics look used.
+  const form = formOf({ ...params, count_as_read: 'false' });
+  const { data, warnings } = await envelope(`${path}?${form}`, {});
   return { names: texts(data), warnings: texts(warnings) };
 }
 

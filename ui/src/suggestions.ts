@@ -27,6 +27,7 @@ class Client extends HTTPPrometheusClient {
     const fetchFn = (input: RequestInfo): Promise<Response> => {
       const url = new URL(String(input), document.baseURI);
       if (tenant !== '') url.searchParams.set('tenant', tenant);
+      url.searchParams.set('count_as_read', 'false');
       return cachedFetch(url.href);
     };
     super({ url: '', apiPrefix: 'api/v1', httpMethod: 'GET', fetchFn });

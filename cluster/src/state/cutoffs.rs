@@ -83,6 +83,8 @@ struct OfTenant {
     #[serde(skip)]
     hiding: OnceLock<Arc<Tombstones>>,
     #[serde(skip)]
+    settled: OnceLock<Arc<Tombstones>>,
+    #[serde(skip)]
     erasing: OnceLock<Vec<Tombstone>>,
 }
 
@@ -139,14 +141,19 @@ impl OfTenant {
         all
     }
 
+    fn is_shortening(&self) -> bool {
+        self.pending.as_ref().is_some_and(|pending| !pending.shorter.is_empty())
+    }
+
+    /// The same without a shortening, which may be a typo. The next day of a rule is settled.
+    fn all_settled(&self) -> Vec<Cutoffs> {
+        let mut all = self.all();
+        all.truncate(all.len() - usize::from(self.is_shortening()));
+        all
+    }
+
     fn hiding(&self) -> &Arc<Tombstones> {
-        self.hiding.get_or_init(|| {
-            let all = self.all();
-            let each = all.iter().enumerate().flat_map(|(number, own)| {
-                own.beyond(&all[number + 1..]).filter_map(|at| own.tombstone(at))
-            });
-            Arc::new(Tombstones::new(each.collect()))
-        })
+        self.hiding.get_or_init(|| tombstones_of(&self.all()))
     }
 
     fn next(
@@ -186,7 +193,7 @@ impl OfTenant {
         // They stand still during a delay. A longer jump may come from a wrong clock.
         let usual = last.filter(|last| cutoffs.day - last.day <= delay_ms / DAY_MS + 2);
         let usual = usual.map(|last| Cutoffs::at(&last.rules, guarded_ms));
-        let shorter = Vec::from_iter(cutoffs.beyond(usual.as_slice()));
+        let shorter = Vec::from_iter(cutoffs.shorter_than(usual.as_slice()));
         let mut wait_ms =
             if shorter.is_empty() { delay_ms.min(ROUTINE_DELAY_MS) } else { delay_ms };
         if journal::planted!("cutoffs-are-final-at-once") {
@@ -212,6 +219,13 @@ impl OfTenant {
             }
         }
     }
+}
+
+fn tombstones_of(all: &[Cutoffs]) -> Arc<Tombstones> {
+    let each = all.iter().enumerate().flat_map(|(number, own)| {
+        own.beyond(&all[number + 1..]).filter_map(|at| own.tombstone(at))
+    });
+    Arc::new(Tombstones::new(each.collect()))
 }
 
 impl TenantCutoffs {
@@ -271,6 +285,31 @@ impl ClusterState {
         own.map(|(tenant, own)| (tenant.as_str(), own.hiding()))
     }
 
+    /// The same without the shortenings that can still be withdrawn.
+    pub fn settled_cutoffs(
+        &self,
+        wanted: impl Fn(&str) -> bool,
+    ) -> impl Iterator<Item = (&str, &Arc<Tombstones>)> {
+        let own = self.cutoffs.0.iter().filter(move |(tenant, _)| wanted(tenant));
+        own.map(|(name, it)| (&**name, it.settled.get_or_init(|| tombstones_of(&it.all_settled()))))
+    }
+
+    /// [`ClusterState::cutoffs`] of only the tenants that have such a shortening.
+    pub fn unsettled_cutoffs(
+        &self,
+        wanted: impl Fn(&str) -> bool,
+    ) -> impl Iterator<Item = (&str, &Arc<Tombstones>)> {
+        self.cutoffs(move |tenant| self.cutoffs.0[tenant].is_shortening() && wanted(tenant))
+    }
+
+    /// Each rule in force that spares some of a tenant's series from a later, shorter rule.
+    pub fn sparing_rules(&self) -> impl Iterator<Item = (&str, &RetentionRule)> {
+        self.cutoffs.0.iter().flat_map(|(tenant, own)| {
+            let newest = own.pending.as_ref().map(|it| &it.cutoffs).or(own.finals.last());
+            newest.into_iter().flat_map(Cutoffs::sparing).map(|rule| (tenant.as_str(), rule))
+        })
+    }
+
     /// Equal for two states that have the same cutoffs for the `wanted` tenants.
     pub fn cutoffs_hash(&self, wanted: impl Fn(&str) -> bool) -> u64 {
         let own = self.cutoffs.0.iter().filter(|(tenant, _)| wanted(tenant));
@@ -279,7 +318,16 @@ impl ClusterState {
 
     /// Whether a tenant's samples may be erased that an `earlier` state still shows.
     pub fn erases_more_than(&self, earlier: &ClusterState, tenant: &str) -> bool {
-        let hidden = earlier.cutoffs.0.get(tenant).map(|own| own.all()).unwrap_or_default();
+        self.erases_beyond(tenant, earlier.cutoffs.0.get(tenant).map(|own| own.all()))
+    }
+
+    /// The same for a reader of [`ClusterState::settled_cutoffs`].
+    pub fn erases_more_than_settled(&self, earlier: &ClusterState, tenant: &str) -> bool {
+        self.erases_beyond(tenant, earlier.cutoffs.0.get(tenant).map(|own| own.all_settled()))
+    }
+
+    fn erases_beyond(&self, tenant: &str, hidden: Option<Vec<Cutoffs>>) -> bool {
+        let hidden = hidden.unwrap_or_default();
         let mut finals = self.cutoffs.0.get(tenant).into_iter().flat_map(|own| &own.finals);
         finals.any(|cutoffs| cutoffs.beyond(&hidden).next().is_some())
     }

@@ -156,7 +156,8 @@ fn summary(report: &UsageReport) -> String {
         text += "Memory is an estimate for one copy.\n";
     }
     text.extend(report.reads_since_ms.map(date).map(|since| {
-        format!("Reads are known since {since}. Only queries that name a metric count.\n")
+        format!("Reads are known since {since}. A read counts for the metrics that it names or returns, \
+                 unless it selects everything.\n")
     }));
     text.extend(report.preview.as_ref().map(|preview| preview_text(preview, totals)));
     text

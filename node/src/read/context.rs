@@ -25,9 +25,9 @@ use tokio::time::Instant;
 pub use admission::Admission;
 pub use error::ReadError;
 pub(crate) use label_rules::LabelRules;
-pub(crate) use notices::Notice;
+pub(crate) use notices::{Notice, NoticeEffect, ReaderKind};
 pub(crate) use request::{Across, EndpointReach, PartialResponse, ReaderRequest, Staged};
-pub(crate) use results::{Fetched, PageSink, held_bytes, invalid_page};
+pub(crate) use results::{Fetched, PageSink, ReturnedMetrics, held_bytes, invalid_page};
 pub use results::{Found, Selectors};
 pub use scope::TenantScope;
 pub use slot::{MERGED_AT_ONCE_MAX, QuerySlot};
@@ -101,14 +101,19 @@ impl ReadContext {
         Err(ReadError::Unavailable(texts.join("; ")))
     }
 
-    /// Keeps the notices of a read for the end of the query, and returns the read's own warnings.
+    /// Keeps the notices of a read for the end of the query, and returns why data is missing.
     pub(crate) fn report(&self, notices: Vec<Notice>) -> Vec<String> {
-        let own = notices
-            .iter()
-            .filter(|it| it.is_missing_data() || matches!(it, Notice::EndpointLeftOut { .. }));
+        let own = notices.iter().filter(|notice| notice.is_missing_data());
         let warnings = own.map(Notice::to_string).collect();
         self.slot.note(notices);
         warnings
+    }
+
+    /// The result of a lookup or an export, with the warnings for its reader.
+    pub(crate) fn found<T>(&self, items: T, missing: Vec<String>) -> Found<T> {
+        let mut warnings = missing;
+        self.slot.notices().write(self.request.reader, &mut warnings, &mut Vec::new());
+        Found { items, warnings: warnings.into_iter().collect() }
     }
 
     /// For reads that cannot apply an access policy. The HTTP guard refuses such users too.

@@ -1,4 +1,4 @@
-//! Admits readers, and evaluates PromQL for queries and rules: whole, in pieces, or on several nodes.
+//! Admits readers, and evaluates PromQL: whole, in pieces, or on several nodes.
 
 pub(crate) mod distributed;
 pub(crate) mod late;

@@ -9,10 +9,9 @@ use proto::Labels;
 use query::{Dictionary, Memory, Queryable, SelectRequest, SeriesSet, SourceError};
 use tokio::time::Instant;
 
-use super::context::notices::ReaderKind;
 use super::context::{
-    Found, LabelRules, PartialResponse, QuerySlot, ReadContext, ReadError, ReaderRequest,
-    Selectors, Sources, TenantScope, TimeRange,
+    Found, LabelRules, PartialResponse, QuerySlot, ReadContext, ReadError, ReaderKind,
+    ReaderRequest, Selectors, Sources, TenantScope, TimeRange,
 };
 use super::evaluation::queryable::select_noting;
 use super::lookups::cardinality::{self, Cardinality};
@@ -79,7 +78,7 @@ impl Fanout {
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, ReadError> {
-        names::label_names(&self.pipeline(), selectors, times).await
+        self.pipeline().strings("", selectors, times).await
     }
 
     /// Values of one label. Those of a replica label are the servers, although series lose it.

@@ -30,6 +30,7 @@ pub struct FakeReplica {
     pub(super) exemplars: Vec<SeriesChunks>,
     /// What a read of it notes. Only a remote node does this.
     pub(super) notice: Option<Notice>,
+    pub(super) external_labels: BTreeMap<String, String>,
     /// Blocks that it claims to have.
     pub blocks: Vec<Ulid>,
     /// Blocks that it claims to have read.
@@ -95,6 +96,10 @@ impl FakeReplica {
 }
 
 impl LocalReplica for FakeReplica {
+    fn external_labels(&self) -> BTreeMap<String, String> {
+        self.external_labels.clone()
+    }
+
     fn blocks(&self, _selection: &Selection) -> BTreeSet<Ulid> {
         self.blocks.iter().copied().collect()
     }

@@ -1,6 +1,7 @@
 //! The stages that fetch series and labels. Each wraps an inner stage: it may change the selection
 //! on the way in, and the result on the way out. `select.rs` puts them in order.
 
+pub(crate) mod counting;
 pub(crate) mod deletions;
 pub(crate) mod endpoints;
 pub(crate) mod labels;

@@ -38,10 +38,10 @@ pub struct MergedSeries {
     pairs: Vec<PairId>,
     series: Vec<SeriesEntry>,
     /// Additional copies, grouped by series.
-    further: Vec<Copy>,
+    further: Vec<CopyAt>,
     /// The label pair that marks a series as deltas, if any series has it.
     delta: Option<PairId>,
-    /// The ID of each server, which is the hash of its replica labels. Indexed by `Copy::dropped`.
+    /// The ID of each server: the hash of its replica labels. Indexed by `CopyAt::dropped`.
     servers: Vec<u64>,
     /// Set if the series of HA pairs were compared.
     pub survey: Option<pairs::PairSurvey>,
@@ -50,14 +50,14 @@ pub struct MergedSeries {
 struct SeriesEntry {
     /// End of its labels in [`MergedSeries::pairs`].
     pairs_end: usize,
-    first: Copy,
+    first: CopyAt,
     /// Its additional copies in [`MergedSeries::further`].
     further: Range<u32>,
 }
 
 /// The location of one copy of a series in [`MergedSeries::parts`].
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-struct Copy {
+struct CopyAt {
     /// Identifies the replica labels that were dropped, and thus the server that scraped this copy.
     dropped: u32,
     part: u32,
@@ -179,17 +179,17 @@ impl MergedSeries {
         self.copies(index).flat_map(|copy| self.chunks(copy))
     }
 
-    fn copies(&self, index: usize) -> impl Iterator<Item = Copy> {
+    fn copies(&self, index: usize) -> impl Iterator<Item = CopyAt> {
         let SeriesEntry { first, further, .. } = &self.series[index];
         let further = &self.further[further.start as usize..further.end as usize];
         std::iter::once(first).chain(further).copied()
     }
 
-    fn chunks(&self, copy: Copy) -> impl Iterator<Item = ChunkView<'_>> {
+    fn chunks(&self, copy: CopyAt) -> impl Iterator<Item = ChunkView<'_>> {
         self.group(copy).chunks(copy.index as usize)
     }
 
-    fn group(&self, copy: Copy) -> &PackedGroup {
+    fn group(&self, copy: CopyAt) -> &PackedGroup {
         &self.parts[copy.part as usize].groups()[copy.group as usize]
     }
 
@@ -267,7 +267,7 @@ struct Merger {
     /// The index of each series, looked up by its labels.
     by_pairs: HashTable<u32>,
     /// Additional copies, each with the index of its series.
-    further: Vec<(u32, Copy)>,
+    further: Vec<(u32, CopyAt)>,
     /// An ID for each set of dropped labels; the empty set is 0.
     dropped: BTreeMap<Vec<PairId>, u32>,
     /// Whether any series was sent with a tenant label.
@@ -306,7 +306,7 @@ impl Merger {
             lost.extend_from_slice(&hidden);
             let dropped = if lost.is_empty() { 0 } else { self.number_of(&lost) };
             let index = (first + offset) as u32;
-            self.insert(shown, hash, Copy { dropped, part, group, index });
+            self.insert(shown, hash, CopyAt { dropped, part, group, index });
             start = end;
         }
     }
@@ -324,7 +324,7 @@ impl Merger {
         self.by_pairs.find(hash, |number| self.merged.pairs(*number as usize) == pairs).copied()
     }
 
-    fn insert(&mut self, pairs: &[PairId], hash: u64, copy: Copy) {
+    fn insert(&mut self, pairs: &[PairId], hash: u64, copy: CopyAt) {
         if let Some(number) = self.find(pairs, hash) {
             self.further.push((number, copy));
             return;
@@ -341,7 +341,7 @@ impl Merger {
 
 impl MergedSeries {
     /// Stores the additional copies, and sorts each series' copies by the rank of their server.
-    fn put_further(&mut self, mut further: Vec<(u32, Copy)>, ranks: &[u32]) {
+    fn put_further(&mut self, mut further: Vec<(u32, CopyAt)>, ranks: &[u32]) {
         if ranks.len() > 1 {
             for series in &mut self.series {
                 series.first.dropped = ranks[series.first.dropped as usize];
@@ -360,7 +360,7 @@ impl MergedSeries {
         for series in &mut self.series {
             start += std::mem::replace(&mut series.further, start..start).end;
         }
-        self.further = vec![Copy::default(); further.len()];
+        self.further = vec![CopyAt::default(); further.len()];
         for (number, copy) in further {
             let end = &mut self.series[number as usize].further.end;
             self.further[*end as usize] = copy;

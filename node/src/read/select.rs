@@ -1,9 +1,13 @@
 //! The read pipeline. Every reader gets its series and labels from here.
 //!
-//! To add a **reader**, give it a variant of `ReaderKind`, admit it with `Querier::admit`, and call
-//! [`Pipeline::series`] or [`Pipeline::strings`], as `lookups/exemplars.rs` does. To add a
-//! **notice**, give it a variant and a row in `context/notices.rs`, and return it from the stage
-//! that detects it. `tests/table.rs` then does not compile until it has the new column or row.
+//! To add a **notice**, give it a variant, a row and a text in `context/notices.rs`, and return it
+//! from the stage that detects it. `RunningQuery` then warns or fails as each reader's column says.
+//!
+//! To add a **reader**, give it a `ReaderKind` and a column in the same file, and pass that kind to
+//! `Querier::admit`. Then call `count_reads`, and [`Pipeline::series`] or [`Pipeline::strings`]
+//! within `RunningQuery::read`, as `lookups/exemplars.rs` does.
+//!
+//! `tests/table.rs` does not compile until it has the new row or column.
 
 mod evidence;
 
@@ -18,9 +22,10 @@ use storage::{PackedSeries, Selection};
 use super::context::replica_labels::not_deduplicated;
 use super::context::{
     Fetched, Found, LabelRules, MERGED_AT_ONCE_MAX, Notice, PartialResponse, QuerySlot,
-    ReadContext, ReadError,
+    ReadContext, ReadError, Selectors, TimeRange,
 };
 use super::fetch::Stage;
+use super::fetch::counting::CountReads;
 use super::fetch::deletions::WithoutDeleted;
 use super::fetch::endpoints::WithEndpoints;
 use super::fetch::labels::ShownLabels;
@@ -49,13 +54,16 @@ impl Pipeline {
         // Reads enough nodes, and the bucket. Notices: `Incomplete`, `NotRestored`.
         let stage = FromReplicas;
         // Hides what is deleted, replaced by a correction, or past its retention.
+        // Notice: `PendingCutoff`.
         let stage = WithoutDeleted(stage);
-        // Adds the series of sidecars and other clusters.
+        // Adds the series of sidecars and other clusters. Notices: `Incomplete`, `EndpointLeftOut`.
         let stage = WithEndpoints { stores: self.endpoints(), inner: stage };
         // Applies the access policy, and translates matchers on labels that are not stored.
         let stage = ShownLabels(stage);
         // Reads more samples where an HA pair needs them. Notice: `Switching`.
-        HaPairs(stage)
+        let stage = HaPairs(stage);
+        // Collects the metrics that count as read.
+        CountReads(stage)
     }
 
     /// The series of all selections, each once and with the labels that `rules` give it. Their
@@ -70,7 +78,7 @@ impl Pipeline {
         // 1. Fetch all copies of the series.
         let Fetched { parts, notices } =
             self.stages().series_of_all(&self.context, selections).await?;
-        let warnings = self.context.report(notices);
+        let missing = self.context.report(notices);
         if let Some(sharded) = &self.context.slot.sharded {
             sharded.check_labels(&parts, rules)?;
         }
@@ -82,11 +90,11 @@ impl Pipeline {
         if let Some(first) = selections.first().filter(|_| ends != PairEnds::Unneeded) {
             merged = self.with_pair_ends(merged, first, rules, ends, dictionary).await?;
         }
-        Ok(MergedRead { merged, warnings, sample_notices })
+        Ok(MergedRead { merged, missing, sample_notices })
     }
 
-    /// The same for selections without chunks. `encode` gets the series, their labels and the
-    /// warnings on the thread that has merged them.
+    /// The same for selections without chunks. `encode` gets the series, their labels and why
+    /// data is missing, on the thread that has merged them.
     pub(crate) async fn label_sets<T: Send + 'static>(
         &self,
         selections: &[Selection],
@@ -96,22 +104,23 @@ impl Pipeline {
     ) -> Result<T, ReadError> {
         let Fetched { parts, notices } =
             self.stages().series_of_all(&self.context, selections).await?;
-        let warnings = self.context.report(notices);
+        let missing = self.context.report(notices);
         let rules = &self.context.request.labels;
         let names = Dictionary::new();
-        self.merge(parts, rules, &names, |merged, names| encode(merged, take(names), warnings))
-            .await
+        self.merge(parts, rules, &names, |merged, names| encode(merged, take(names), missing)).await
     }
 
-    /// The values of a label in the series of all selections, or their label names if `name` is "".
+    /// The values of a label in the selected series, or their label names if `name` is "".
     pub(crate) async fn strings(
         &self,
         name: &str,
-        selections: &[Selection],
+        selectors: &Selectors,
+        times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, ReadError> {
+        let all = self.context.selections(selectors, times);
         let Fetched { mut parts, notices } =
-            self.stages().strings_of_all(&self.context, name, selections).await?;
-        let warnings = self.context.report(notices).into_iter().collect();
+            self.stages().strings_of_all(&self.context, name, &all).await?;
+        let missing = self.context.report(notices);
         parts.retain(|part| !part.is_empty());
         // A single part is only counted.
         let at_once = MERGED_AT_ONCE_MAX * if parts.len() == 1 { 16 } else { 1 };
@@ -120,7 +129,7 @@ impl Pipeline {
             true => union(parts, &slot)?,
             false => self.context.compute(move || union(parts, &slot)).await??,
         };
-        Ok(Found { items, warnings })
+        Ok(self.context.found(items, missing))
     }
 
     /// Endpoints know no shards, so a read of some shards leaves them out.
@@ -180,7 +189,7 @@ pub(crate) enum PairEnds {
 pub(crate) struct MergedRead {
     pub merged: MergedSeries,
     /// Why data is missing. The slot has these and the other notices of the stages.
-    pub warnings: Vec<String>,
+    pub missing: Vec<String>,
     /// These hold only once samples are read, so the reader passes them to the slot then.
     pub sample_notices: Vec<Notice>,
 }

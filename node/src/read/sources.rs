@@ -4,7 +4,6 @@
 pub(crate) mod convert;
 pub(crate) mod endpoints;
 mod head_pages;
-pub(crate) mod labeled;
 pub mod local;
 pub(crate) mod losses;
 pub mod peers;

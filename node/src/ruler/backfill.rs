@@ -24,8 +24,8 @@ use crate::backfill::wire::{Deletions, Job, Place, Plan};
 use crate::config::millis;
 use crate::read::sources::TimeRange;
 use crate::read::{
-    Notice, Querier, QuerierError, QueryOptions, QuerySlot, ReadError, RunningQuery, Staged,
-    TenantScope,
+    Notice, Querier, QuerierError, QueryOptions, QuerySlot, ReadError, ReaderKind, RunningQuery,
+    Staged, TenantScope,
 };
 use crate::tenants::source_tenants::SourceTenants;
 use crate::tenants::stored_group::unpack;
@@ -58,7 +58,8 @@ pub(crate) struct Reader<'r> {
 
 impl Reader<'_> {
     async fn admit(&self, options: QueryOptions) -> Result<RunningQuery<'_>, QuerierError> {
-        self.querier.admit(QueryOptions { staged: self.staged.clone(), ..options }).await
+        let reader = ReaderKind::Backfill;
+        self.querier.admit(QueryOptions { reader, staged: self.staged.clone(), ..options }).await
     }
 }
 

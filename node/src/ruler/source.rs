@@ -23,7 +23,9 @@ use crate::read::EndpointReach;
 use crate::read::late::{DueTimes, Late, Punctuality};
 use crate::read::rule_queries::{RuleBatch, RuleReply};
 use crate::read::sources::losses::{LossKind, loss_of};
-use crate::read::{Across, Budget, Notice, QuerierError, QueryOptions, ReadError, TenantScope};
+use crate::read::{
+    Across, Budget, Notice, QuerierError, QueryOptions, ReadError, ReaderKind, TenantScope,
+};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::label_policy::LabelPolicy;
 use crate::tenants::query_limits::TenantSlots;
@@ -220,7 +222,8 @@ impl<'a> TenantSource<'a> {
         let partial_response = matches!(self.patience, Patience::Partial | Patience::WithoutBucket);
         let across = self.definition.has_sources().then_some(Across::Results);
         let options = self.ruler.querier.options(scope);
-        QueryOptions { partial_response, reach: EndpointReach::Nowhere, across, ..options }
+        let reader = ReaderKind::Rule;
+        QueryOptions { reader, partial_response, reach: EndpointReach::Nowhere, across, ..options }
     }
 
     /// `Err` if a query has met an obstacle since the last call.

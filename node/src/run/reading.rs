@@ -15,7 +15,6 @@ use crate::peer::client::{client_of, reads_client_of};
 use crate::read::distributed::{Evaluator, LastOutcomes, PartSender};
 use crate::read::local::StorageReplica;
 use crate::read::peers::PeerReplicas;
-use crate::read::sources::labeled::LabeledReplica;
 use crate::read::sources::usage::BlockMeter;
 use crate::read::sources::views::QueryClock;
 use crate::read::sources::{BucketReader, ClusterViews, LocalReplica};
@@ -84,6 +83,7 @@ impl Start {
         );
         let shipping = blocks.shipping().cloned();
         let why_old = Box::new(move || shipping.as_ref()?.listings().why_disk_is_old());
+        let replica = replica.labeled(&self.config);
         Arc::new(replica.hiding(Arc::new(ClusterViews(cluster.clone()))).unless_old(why_old))
     }
 
@@ -153,12 +153,8 @@ impl Start {
             let stored = StoredBlocks::new(index, stale, self.env.threads.polling());
             Arc::new(stored.knowing(shipping.clone()))
         });
-        let mut local = edges.replica.clone();
-        if self.config.query.external_labels {
-            local = Arc::new(LabeledReplica::new(local, &self.config));
-        }
         Sources {
-            local,
+            local: edges.replica.clone(),
             remote: Arc::new(remote.joining(reads_client_of).knowing(edges.restarts.clone())),
             bucket,
             bucket_until_ms: Arc::new(AtomicI64::new(i64::MIN)),

@@ -19,7 +19,8 @@ use tonic::{Request, Response, Status};
 use super::StoreApi;
 use crate::read::sources::endpoints::VIA_LABEL;
 use crate::read::{
-    EndpointReach, QuerierError, QueryOptions, QuerySlot, ReadError, RunningQuery, TenantScope,
+    EndpointReach, Notice, QuerierError, QueryOptions, QuerySlot, ReadError, ReaderKind,
+    RunningQuery, TenantScope,
 };
 use crate::server::access::Access;
 use crate::tenants::users::{Caller, Tenants};
@@ -52,11 +53,12 @@ impl StoreApi {
     }
 
     /// The options of a call, without replica labels. `strategy` is a `PartialResponseStrategy`;
-    /// an unknown one counts as the strict one.
+    /// an unknown one counts as the strict one. `is_disabled` is the older way to ask for that.
     pub(super) fn options<T>(
         &self,
         request: &Request<T>,
         strategy: i32,
+        is_disabled: bool,
     ) -> Result<QueryOptions, Status> {
         let Some(Access { caller, restriction, .. }) = request.extensions().get() else {
             return Err(Status::internal("the call has no caller"));
@@ -68,7 +70,13 @@ impl StoreApi {
             .map_err(Status::permission_denied)?;
         options.origin = Some(Origin::new("thanos", "", &caller.name));
         options.replica_labels.clear();
-        options.partial_response = strategy == i32::from(PartialResponseStrategy::Warn);
+        options.partial_response =
+            strategy == i32::from(PartialResponseStrategy::Warn) && !is_disabled;
+        options.reader = if options.partial_response {
+            ReaderKind::StoreApi
+        } else {
+            ReaderKind::StrictStoreApi
+        };
         options.timeout = timeout_of(request.metadata()).unwrap_or(options.timeout);
         Ok(options)
     }
@@ -178,7 +186,9 @@ pub(super) fn failed(error: impl Into<QuerierError>) -> Status {
         QuerierError::Timeout(_) => Status::deadline_exceeded(text),
         QuerierError::Read(ReadError::Limit(_)) => Status::resource_exhausted(text),
         // The answer is incomplete, and the client asked for ABORT.
-        QuerierError::Read(ReadError::Unavailable(_)) => Status::aborted(text),
+        QuerierError::Read(ReadError::Unavailable(_)) | QuerierError::Inexact(_) => {
+            Status::aborted(text)
+        }
         QuerierError::NoSlot(_) | QuerierError::Read(ReadError::Busy(_)) => {
             Status::unavailable(text)
         }
@@ -191,10 +201,10 @@ pub(super) fn failed(error: impl Into<QuerierError>) -> Status {
     }
 }
 
-/// A response that is counted as incomplete if it has warnings.
-pub(super) fn respond<T>(answer: T, warnings: &BTreeSet<String>) -> Response<T> {
+/// A response that is counted as incomplete if its query has lacked data.
+pub(super) fn respond<T>(answer: T, running: &RunningQuery<'_>) -> Response<T> {
     let mut response = Response::new(answer);
-    if !warnings.is_empty() {
+    if running.slot().notices().iter().any(Notice::is_missing_data) {
         response.extensions_mut().insert(Incomplete);
     }
     response

@@ -52,9 +52,10 @@ impl SeriesWriter {
         }
     }
 
-    /// Thanos asks for one part, or for the two that give a mean.
+    /// Thanos asks for one part, or for the two that give a mean. No sample can stand for a count.
     pub(super) fn mixes_aggregates(&self) -> bool {
-        !matches!(self.parts[..], [] | [_] | [Aggr::Count, Aggr::Sum])
+        self.parts == [Aggr::Count]
+            || !matches!(self.parts[..], [] | [_] | [Aggr::Count, Aggr::Sum])
     }
 
     pub(super) fn takes_counters(&self) -> bool {

@@ -66,7 +66,8 @@ impl pb::metadata_server::Metadata for StoreApi {
         request: Request<MetricMetadataRequest>,
     ) -> Result<Response<Self::MetricMetadataStream>, Status> {
         use metric_metadata_response::Result::{Metadata, Warning};
-        let mut options = self.options(&request, request.get_ref().partial_response_strategy)?;
+        let mut options =
+            self.options(&request, request.get_ref().partial_response_strategy, false)?;
         options.reach = EndpointReach::NoQueriers;
         let omission = self.omission(&request, &options.scope);
         let MetricMetadataRequest { metric, limit, .. } = request.into_inner();
@@ -81,7 +82,7 @@ impl pb::metadata_server::Metadata for StoreApi {
             results.push(Metadata(pb::MetricMetadata { metadata }));
         }
         let messages = results.into_iter().map(|one| MetricMetadataResponse { result: Some(one) });
-        Ok(respond(send(messages.collect(), running.slot().clone()), &warnings))
+        Ok(respond(send(messages.collect(), running.slot().clone()), &running))
     }
 }
 
@@ -103,7 +104,8 @@ impl pb::exemplars_server::Exemplars for StoreApi {
         request: Request<ExemplarsRequest>,
     ) -> Result<Response<Self::ExemplarsStream>, Status> {
         use exemplars_response::Result::{Data, Warning};
-        let mut options = self.options(&request, request.get_ref().partial_response_strategy)?;
+        let mut options =
+            self.options(&request, request.get_ref().partial_response_strategy, false)?;
         let ExemplarsRequest { query, start, end, .. } = request.into_inner();
         let via = query.split_once(VIA_LABEL).map(|(_, rest)| rest);
         if via.is_some_and(|rest| self.has_passed(rest)) {
@@ -123,7 +125,7 @@ impl pb::exemplars_server::Exemplars for StoreApi {
         let data = data.await.map_err(failed)?.map_err(failed)?;
         let results = warnings.iter().cloned().map(Warning).chain(data.into_iter().map(Data));
         let messages = results.map(|result| ExemplarsResponse { result: Some(result) });
-        Ok(respond(send(messages.collect(), running.slot().clone()), &warnings))
+        Ok(respond(send(messages.collect(), running.slot().clone()), &running))
     }
 }
 
@@ -154,7 +156,7 @@ impl pb::status_server::Status for StoreApi {
         request: Request<TsdbStatisticsRequest>,
     ) -> Result<Response<Self::TSDBStatisticsStream>, Status> {
         use tsdb_statistics_response::Result::{Statistics, Warning};
-        let options = self.options(&request, request.get_ref().partial_response_strategy)?;
+        let options = self.options(&request, request.get_ref().partial_response_strategy, false)?;
         let omission = self.omission(&request, &options.scope);
         let TsdbStatisticsRequest { tenant, limit, matchers, .. } = request.into_inner();
         let limit = if limit > 0 { limit_of(limit.into()).min(STATISTICS_MAX) } else { STATISTICS };
@@ -166,7 +168,8 @@ impl pb::status_server::Status for StoreApi {
         let mut warnings = BTreeSet::new();
         // The matchers are on the labels of a store, and here a store has only its tenant.
         if matchers.iter().all(|one| one.name() == tenant_label || one.matches_empty()) {
-            let found = running.cardinality_of(&matchers, limit).await.map_err(failed)?;
+            matchers.retain(|one| one.name() == tenant_label);
+            let found = running.cardinality_matching(&matchers, limit).await.map_err(failed)?;
             // Thanos adds up the entries of all tenants, so one entry may stand for many.
             statistics.extend((found.items.series > 0).then(|| (tenant, entry_of(found.items))));
             warnings = found.warnings;
@@ -174,7 +177,7 @@ impl pb::status_server::Status for StoreApi {
         let found = Statistics(pb::TsdbStatistics { statistics });
         let results = warnings.iter().cloned().chain(omission).map(Warning).chain([found]);
         let messages = results.map(|result| TsdbStatisticsResponse { result: Some(result) });
-        Ok(respond(send(messages.collect(), running.slot().clone()), &warnings))
+        Ok(respond(send(messages.collect(), running.slot().clone()), &running))
     }
 }
 

@@ -23,7 +23,6 @@ use super::series::SeriesWriter;
 use crate::read::RunningQuery;
 use crate::read::export::ExportRequest;
 use crate::read::names::Found;
-use crate::read::notices::{Notice, NoticeEffect, Notices, ReaderKind};
 use crate::read::sources::TimeRange;
 use crate::read::sources::endpoints::VIA_LABEL;
 
@@ -52,7 +51,9 @@ impl Store for StoreApi {
         &self,
         request: Request<SeriesRequest>,
     ) -> Result<Response<Self::SeriesStream>, Status> {
-        let mut options = self.options(&request, request.get_ref().partial_response_strategy)?;
+        let sent = request.get_ref();
+        let mut options =
+            self.options(&request, sent.partial_response_strategy, sent.partial_response_disabled)?;
         let mut request = request.into_inner();
         if request.shard_info.is_some() {
             // For a store that does not shard, Thanos removes the series of other shards itself,
@@ -65,15 +66,12 @@ impl Store for StoreApi {
         if self.is_loop(&request.matchers) {
             return Ok(Response::new(Box::pin(futures::stream::empty())));
         }
-        options.partial_response &= !request.partial_response_disabled;
         options.reach = reach_of(is_for_granary(&request.matchers));
         options.replica_labels = replica_labels(&request.without_replica_labels)?;
         options.resolution_max_ms = request.max_resolution_window.max(0);
-        let reader = if options.partial_response {
-            ReaderKind::StoreApi
-        } else {
-            ReaderKind::StrictStoreApi
-        };
+        if !options.partial_response {
+            self.querier.await_switches(&mut options, None).await;
+        }
         let hides_tenant = options.replica_labels.contains(&self.querier.parts.tenant_label);
         let writer = SeriesWriter::of(&request);
         let is_for_granary = is_for_granary(&request.matchers);
@@ -85,36 +83,31 @@ impl Store for StoreApi {
             labels_only: request.skip_chunks,
             hides_tenant,
             keeps_deltas: is_for_granary,
+            is_for_cluster: is_for_granary,
             takes_counters: writer.takes_counters(),
             mixes_aggregates: writer.mixes_aggregates(),
             ..ExportRequest::new(selectors, times)
         };
-        let written = running
-            .export(wanted, move |export| Ok((writer.write(export)?, export.coarser_chunks())));
-        let Found { items: (series, coarser), mut warnings } = written.await.map_err(failed)?;
+        let written = running.export(wanted, move |export| writer.write(export));
+        let Found { items: series, mut warnings } = written.await.map_err(failed)?;
         if journal::planted!("store-api-without-warning") {
             warnings.clear();
         }
-        let notices = with_coarser(running.slot().notices(), coarser, is_for_granary);
-        if let Some(fatal) = notices.with(NoticeEffect::Fail, reader).next() {
-            return Err(Status::aborted(fatal.to_string()));
-        }
-        let notes = notices.with(NoticeEffect::Warn, reader).map(Notice::to_string);
         // Warnings go first: a client with a limit may not read to the end.
-        let results =
-            warnings.iter().cloned().chain(notes).map(SeriesResult::Warning).chain(series);
+        let results = warnings.into_iter().map(SeriesResult::Warning).chain(series);
         let messages = results.map(|result| SeriesResponse { result: Some(result) }).collect();
-        Ok(respond(send(messages, running.slot().clone()), &warnings))
+        Ok(respond(send(messages, running.slot().clone()), &running))
     }
 
     async fn label_names(
         &self,
         request: Request<LabelNamesRequest>,
     ) -> Result<Response<LabelNamesResponse>, Status> {
-        let mut options = self.options(&request, request.get_ref().partial_response_strategy)?;
+        let sent = request.get_ref();
+        let mut options =
+            self.options(&request, sent.partial_response_strategy, sent.partial_response_disabled)?;
         let mut request = request.into_inner();
         request.matchers.extend(take_via(&mut request.without_replica_labels));
-        options.partial_response &= !request.partial_response_disabled;
         options.reach = reach_of(is_for_granary(&request.matchers));
         let hidden = hidden_labels(&request.without_replica_labels, &request.matchers)?;
         if request.start > request.end || self.is_loop(&request.matchers) {
@@ -126,18 +119,19 @@ impl Store for StoreApi {
         let mut found = running.label_names(&selectors, times).await.map_err(failed)?;
         found.items.retain(|name| !hidden.contains(name));
         let names = first(found.items, request.limit);
-        let warnings = found.warnings.iter().cloned().collect();
-        Ok(respond(LabelNamesResponse { names, warnings }, &found.warnings))
+        let warnings = found.warnings.into_iter().collect();
+        Ok(respond(LabelNamesResponse { names, warnings }, &running))
     }
 
     async fn label_values(
         &self,
         request: Request<LabelValuesRequest>,
     ) -> Result<Response<LabelValuesResponse>, Status> {
-        let mut options = self.options(&request, request.get_ref().partial_response_strategy)?;
+        let sent = request.get_ref();
+        let mut options =
+            self.options(&request, sent.partial_response_strategy, sent.partial_response_disabled)?;
         let mut request = request.into_inner();
         request.matchers.extend(take_via(&mut request.without_replica_labels));
-        options.partial_response &= !request.partial_response_disabled;
         options.reach = reach_of(is_for_granary(&request.matchers));
         let hidden = hidden_labels(&request.without_replica_labels, &request.matchers)?;
         if request.label.is_empty() {
@@ -153,8 +147,8 @@ impl Store for StoreApi {
         let found = running.label_values(&request.label, &selectors, times).await;
         let found = found.map_err(failed)?;
         let values = first(found.items, request.limit);
-        let warnings = found.warnings.iter().cloned().collect();
-        Ok(respond(LabelValuesResponse { values, warnings }, &found.warnings))
+        let warnings = found.warnings.into_iter().collect();
+        Ok(respond(LabelValuesResponse { values, warnings }, &running))
     }
 }
 
@@ -172,21 +166,6 @@ fn take_via(replica_labels: &mut Vec<String>) -> Vec<LabelMatcher> {
 /// Whether the call began in another granary cluster, which knows deltas.
 fn is_for_granary(matchers: &[LabelMatcher]) -> bool {
     matchers.iter().any(|matcher| matcher.name == VIA_LABEL)
-}
-
-/// Thanos knows how to read coarser data. Another cluster takes it for the raw samples that it has
-/// asked for, and `max_source_resolution` is no help to its user.
-fn with_coarser(mut notices: Notices, coarser: Option<Notice>, is_for_granary: bool) -> Notices {
-    match coarser {
-        Some(_) if is_for_granary => {
-            // The new notice mentions the means too.
-            notices.retain(|it| *it != Notice::OnlyMeans);
-            notices.add(Notice::CoarserForCluster);
-        }
-        Some(coarser) => notices.add(coarser),
-        None => {}
-    }
-    notices
 }
 
 /// The labels that series do not show.

@@ -20,6 +20,41 @@ const TEXT_BYTES_MAX: usize = 4 << 10;
 /// Of more patterns, only the latest ones are compared with the names.
 const PATTERNS_MAX: usize = 1_000;
 
+/// Grafana's Metrics Drilldown adds a matcher on this label to the queries that only browse.
+const IGNORE_USAGE: &str = "__ignore_usage__";
+
+/// The metrics that a selector counts as a read of.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum CountsFor<'m> {
+    Named(&'m Matcher),
+    /// Those whose series or names it returns.
+    Returned,
+    /// A selector for all series says nothing about any metric.
+    Nothing,
+}
+
+impl CountsFor<'_> {
+    pub(crate) fn of<'m>(all: impl IntoIterator<Item = &'m Matcher>) -> CountsFor<'m> {
+        let mut found = CountsFor::Nothing;
+        for matcher in all {
+            let is_named = matches!(found, CountsFor::Named(_));
+            match (matcher.name(), matcher.op(), matcher.value()) {
+                (IGNORE_USAGE, ..) => return CountsFor::Nothing,
+                (_, MatchOp::Regex, ".*") | (METRIC_NAME, MatchOp::Regex, ".+") => {}
+                (METRIC_NAME, MatchOp::NotEqual | MatchOp::NotRegex, "") => {}
+                _ if is_named => {}
+                (METRIC_NAME, MatchOp::Equal | MatchOp::Regex, _) => {
+                    found = CountsFor::Named(matcher)
+                }
+                // Federation and other clusters add such matchers themselves.
+                (name, MatchOp::NotEqual, _) if name != METRIC_NAME && name.starts_with("__") => {}
+                _ => found = CountsFor::Returned,
+            }
+        }
+        found
+    }
+}
+
 /// The reads of one metric, or of one pattern of names. Times are 0 for never.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reads {
@@ -110,8 +145,6 @@ impl ReadsReport {
         }
         match name.set_matches() {
             Some(names) => names.iter().map(|name| add_to(&mut self.names, name, reads)).sum(),
-            // A selector for all metrics says nothing about any of them.
-            None if matches!(name.value(), ".+" | ".*") => 0,
             None => add_to(&mut self.patterns, name.value(), reads),
         }
     }
@@ -166,11 +199,17 @@ impl ReadsReport {
 }
 
 impl MetricReads {
-    /// Records one selector of a reader who may see these tenants.
-    pub(crate) fn record(&self, scope: &TenantScope, label: &str, all: &[Matcher], reads: Reads) {
-        let name =
-            all.iter().find(|matcher| matcher.name() == METRIC_NAME && !matcher.is_negative());
-        let Some(name) = name else { return };
+    /// Records one selector of a reader who may see these tenants, if it names metrics.
+    pub(crate) fn record<'m>(
+        &self,
+        scope: &TenantScope,
+        label: &str,
+        all: &'m [Matcher],
+        reads: Reads,
+    ) -> CountsFor<'m> {
+        // All series of a tenant are still all series.
+        let counts_for = CountsFor::of(all.iter().filter(|matcher| matcher.name() != label));
+        let CountsFor::Named(name) = counts_for else { return counts_for };
         let mut state = self.state.lock();
         state.is_saved = false;
         let State { tenants, bytes, .. } = &mut *state;
@@ -191,6 +230,7 @@ impl MetricReads {
         if state.bytes > BYTES_MAX {
             state.shrink();
         }
+        counts_for
     }
 
     pub(super) fn report(&self, scope: &TenantScope, started_ms: i64) -> ReadsReport {
@@ -258,6 +298,33 @@ mod tests {
         let mut report = all.report(&only(tenant), 1);
         let found = report.of_metrics(names.iter().map(|name| (*name).to_owned()).collect());
         (report.since_ms, found.iter().map(|(_, reads)| reads.last_ms()).collect())
+    }
+
+    #[test]
+    fn a_selector_counts_for_what_it_names_or_returns_unless_it_selects_everything() {
+        for (selector, expected) in [
+            ("up", "up"),
+            (r#"{job="x", __name__=~"a|b"}"#, "a|b"),
+            (r#"{__name__=~".+", __name__="up"}"#, "up"),
+            (r#"{job="x"}"#, "returned"),
+            (r#"{job!=""}"#, "returned"),
+            (r#"{__name__=~".+", job="x"}"#, "returned"),
+            (r#"{__name__=~".+", __name__!="up"}"#, "returned"),
+            (r#"{__name__=~".+"}"#, ""),
+            (r#"{__name__!="", job=~".*", __temporality__!="delta"}"#, ""),
+            (r#"{tenant_id="a"}"#, ""),
+            (r#"up{__ignore_usage__=""}"#, ""),
+            (r#"{__ignore_usage__="", job="x"}"#, ""),
+        ] {
+            let all = crate::read::selectors_of(selector).unwrap().remove(0);
+            let reads = MetricReads::default();
+            let found = match reads.record(&only("a"), "tenant_id", &all, Reads::by_query(1)) {
+                CountsFor::Named(matcher) => matcher.value(),
+                CountsFor::Returned => "returned",
+                CountsFor::Nothing => "",
+            };
+            assert_eq!(found, expected, "{selector}");
+        }
     }
 
     #[test]

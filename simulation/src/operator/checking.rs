@@ -29,6 +29,8 @@ pub enum Question {
     Servers,
     /// The sums of each day of the history, from downsampled blocks.
     History,
+    /// [`Question::Servers`] from a Grafana rule, which ignores warnings.
+    ServersForAlert,
     /// The values of the label `user`.
     Users(Option<&'static str>),
 }
@@ -47,7 +49,7 @@ impl Question {
                 let query = percent_encoded(&format!("m[{}ms]", now_ms - after_ms));
                 (format!("query?query={query}&time={}", seconds(now_ms)), tenant)
             }
-            Question::Servers => {
+            Question::Servers | Question::ServersForAlert => {
                 let query = percent_encoded("m[30d]");
                 (format!("query?query={query}&time={}&dedup=false", seconds(now_ms)), None)
             }
@@ -61,6 +63,9 @@ impl Question {
         };
         let tenant = tenant.map(|tenant| format!("&tenant={tenant}")).unwrap_or_default();
         let mut request = Request::get(format!("/api/v1/{path}{tenant}"));
+        if matches!(self, Question::ServersForAlert) {
+            request = request.header("FromAlert", "true");
+        }
         if let Some(tenant) = restriction {
             // The selectors overlap.
             let policy = format!("{tenant}:{{series='0'}},{tenant}:{{series=~'0|none',user!=''}}");
@@ -133,7 +138,9 @@ impl Run {
             Question::Samples(tenant, after_ms) => {
                 (Points::Deduplicated, tenant, after_ms + 1..i64::MAX)
             }
-            Question::Servers => (Points::OfEachServer, None, 0..i64::MAX),
+            Question::Servers | Question::ServersForAlert => {
+                (Points::OfEachServer, None, 0..i64::MAX)
+            }
             Question::History => (Points::DailySums, None, 0..HISTORY_END_MS),
             Question::Users(tenant) => {
                 let Expected { needed, allowed } = self.expected(tenant, 0..i64::MAX, restriction);

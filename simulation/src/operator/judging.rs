@@ -33,8 +33,14 @@ pub enum Points {
     DailySums,
 }
 
+/// The warning of a query that a pending cutoff has trimmed.
+pub const HIDDEN_BY_CUTOFF: &str = "older samples are hidden";
+
+/// Whether a response says that data is missing. The model knows what a cutoff hides, so that
+/// warning excuses nothing.
 pub fn has_warned(response: &Value) -> bool {
-    response["warnings"][0].is_string()
+    let mut all = response["warnings"].as_array().into_iter().flatten().filter_map(Value::as_str);
+    all.any(|warning| !warning.starts_with(HIDDEN_BY_CUTOFF))
 }
 
 pub fn judge_matrix(response: &Value, kind: Points, expected: &Expected) -> Result<(), Violation> {

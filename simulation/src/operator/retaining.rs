@@ -7,6 +7,7 @@ use super::model::{Owner, Sample};
 use super::site::{DELAY_MS, SETTLED_MS};
 use super::stored::judge_blocks;
 use super::{Result, Run, TENANTS};
+use crate::Violation;
 use crate::world::clock::EPOCH_MS;
 
 /// The days for which the first two series of each imported user are kept. All blocks lie
@@ -61,8 +62,26 @@ impl Run {
             site.state().shortening_cutoffs().count() == usize::from(days.is_some())
         })?;
         self.site.pass(SETTLED_MS)?;
-        self.model.cutoffs = days.map(|days| Cutoffs { tenant, days });
+        let cutoffs = days.map(|days| Cutoffs { tenant, days });
+        if let Some(cutoffs) = cutoffs.filter(|_| days == Some(MISTYPED_DAYS)) {
+            self.check_pending(cutoffs)?;
+        }
+        self.model.cutoffs = cutoffs;
         self.check().map(drop)
+    }
+
+    /// I37: while a typo can be withdrawn, a reader that ignores warnings has all samples, and a
+    /// query that lacks some says so.
+    fn check_pending(&mut self, cutoffs: Cutoffs) -> Result<()> {
+        let nodes = self.site.nodes.clone();
+        self.ask(&nodes, &[Question::ServersForAlert])?;
+        let needed = self.model.expected(Some(cutoffs.tenant), 0..i64::MAX).needed;
+        self.model.cutoffs = Some(cutoffs);
+        let is_hiding = self.model.expected(Some(cutoffs.tenant), 0..i64::MAX).needed != needed;
+        if self.ask(&nodes[..1], &[Question::Servers])?.is_empty() && is_hiding {
+            return Err(Violation::new("I37", "a pending cutoff hides samples silently").into());
+        }
+        Ok(())
     }
 
     fn replace_limits(&self, text: &str) {

@@ -264,3 +264,32 @@ fn a_query_prints_a_table_json_or_csv_also_with_enforced_tenancy() {
     assert!(run(&["sum("]).unwrap_err().contains("parse error"));
     assert!(text_of(&node.ask(&["query", "m"])).unwrap_err().contains("must name the tenant"));
 }
+
+#[test]
+fn labels_are_exported_as_they_were_sent() {
+    let cluster =
+        ClusterPlan::of(1).flag("--label=region=\"eu\"").flag("--query.external-labels").start();
+    let node = &cluster.nodes[0];
+    let sent = [
+        r#"o{exported_tenant_id="x",tenant_id="c1"}"#,
+        r#"o{region="us"}"#,
+        r#"o{tenant_id="a"}"#,
+        r#"o{tenant_id="c1"}"#,
+    ];
+    let series = sent.map(|text| {
+        let pairs = text[2..].trim_end_matches('}').split(',').filter_map(|it| it.split_once('='));
+        let pairs = pairs.map(|(name, value)| (name, value.trim_matches('"')));
+        (
+            write::labels(&Vec::from_iter(pairs.chain([("__name__", "o")]))),
+            vec![(now_ms() - 1_000, 1.0)],
+        )
+    });
+    assert!(write::write(node.at.write, Some("a"), &series).expect("a response").is_success());
+    let file = cluster.folder().join("a.txt");
+    export(node, &file, &["--format=openmetrics"]).expect("it is exported");
+    let text = fs::read_to_string(&file).expect("it is written");
+    let mut found = Vec::from_iter(text.lines().filter_map(|line| line.split(' ').next()));
+    found.retain(|series| series.starts_with('o'));
+    found.sort_unstable();
+    assert_eq!(found, sent);
+}

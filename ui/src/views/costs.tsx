@@ -173,7 +173,8 @@ function Preview({ report: { preview, totals, time_ms: nowMs } }: { report: Repo
       {once === null && <p>{caveat(totals)}</p>}
       <p class={readers.unused ? '' : 'warn'}>
         Last query of these metrics: {lastQuery(readers, nowMs)}. Rules that may read them:{' '}
-        {rulesOf(readers) || 'none'}. Only queries that name a metric count.
+        {rulesOf(readers) || 'none'}. A read counts for the metrics that it names or returns, unless
+        it selects everything.
       </p>
       <p>Nothing was changed. To apply it, merge this into the limits file:</p>
       <code class="message">{preview.lines}</code>

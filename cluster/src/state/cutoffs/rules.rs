@@ -1,5 +1,6 @@
 //! Which samples an ordered list of retention rules lets expire. Pure functions.
 
+use proto::labels::METRIC_NAME;
 use proto::tombstones::Tombstone;
 use proto::{MatchOp, Matcher};
 use serde::{Deserialize, Serialize};
@@ -92,14 +93,38 @@ impl Cutoffs {
         limited.filter(move |at| !others.iter().any(|other| other.covers(self, *at)))
     }
 
+    /// Like [`Cutoffs::beyond`], but without the rules whose samples a wider rule has let expire
+    /// already. Nodes of all releases must apply `beyond` alike, so only proposals use this.
+    pub(super) fn shorter_than(&self, others: &[Cutoffs]) -> impl Iterator<Item = usize> {
+        self.beyond(others).filter(move |at| !others.iter().any(|other| other.includes(self, *at)))
+    }
+
+    fn includes(&self, other: &Cutoffs, at: usize) -> bool {
+        (0..self.rules.len()).any(|own| {
+            let mut matchers = self.rules[own].matchers.iter();
+            matchers.all(|it| other.rules[at].matchers.contains(it) || selects_all(it))
+                && self.expires_as_much(own, other, at)
+        })
+    }
+
     fn covers(&self, other: &Cutoffs, at: usize) -> bool {
         (0..self.rules.len()).any(|own| {
             self.rules[own].matchers == other.rules[at].matchers
-                && self.first_day(own) >= other.first_day(at)
-                && self
-                    .longer(own)
-                    .all(|it| other.longer(at).any(|too| too.matchers == it.matchers))
+                && self.expires_as_much(own, other, at)
         })
+    }
+
+    /// Whether a rule has no earlier cutoff than one of `other`, and no further exceptions.
+    fn expires_as_much(&self, own: usize, other: &Cutoffs, at: usize) -> bool {
+        self.first_day(own) >= other.first_day(at)
+            && self.longer(own).all(|it| other.longer(at).any(|too| too.matchers == it.matchers))
+    }
+
+    /// The rules that keep their series for longer than a later rule would.
+    pub(super) fn sparing(&self) -> impl Iterator<Item = &RetentionRule> {
+        let limited = (0..self.rules.len()).filter(|at| self.rules[*at].days.is_some());
+        let longer = Vec::from_iter(limited.flat_map(|at| self.longer(at)));
+        self.rules.iter().filter(move |rule| longer.contains(rule))
     }
 
     fn first_day(&self, at: usize) -> Option<i64> {
@@ -114,4 +139,9 @@ impl Cutoffs {
     pub(in crate::state) fn bytes(&self) -> usize {
         self.rules.iter().map(RetentionRule::bytes).sum()
     }
+}
+
+/// The limits file gives a rule for `{}` this matcher.
+fn selects_all(matcher: &(String, MatchOp, String)) -> bool {
+    matches!(matcher, (name, MatchOp::NotEqual, value) if name == METRIC_NAME && value.is_empty())
 }

@@ -116,3 +116,28 @@ fn the_first_matching_rule_decides_in_every_list_of_three() {
         assert_eq!(first_days(&Tombstones::new(tombstones)), expected, "{text}");
     }
 }
+
+#[test]
+fn a_rule_that_only_keeps_series_for_longer_is_no_shortening_but_is_checked() {
+    let all = RetentionRule::new(&[Matcher::equal("__name__", "").negated()], Some(30));
+    let terms =
+        CutoffTerms { now_ms: 100 * DAY_MS, guarded_ms: 100 * DAY_MS, ..Default::default() };
+    // What is in force before the rule for all series, the new rule before that, and the outcome.
+    for (before, new, is_shortening, sparing) in [
+        ("", "a1825", false, 1),
+        ("", "a0", false, 1),
+        ("", "a7", true, 0),
+        // It takes `a` away from a rule that keeps it for ever.
+        ("ab0", "a1825", true, 2),
+    ] {
+        let before = [rules(before), vec![all.clone()]].concat();
+        let mut state = ClusterState::default();
+        state.cutoffs.edit("t", |own| {
+            own.finals = vec![Cutoffs::at(&before, terms.now_ms)];
+            let change = own.next(&[rules(new), before.clone()].concat(), terms, true);
+            own.apply(&change.unwrap());
+        });
+        assert_eq!(state.shortening_cutoffs().count(), usize::from(is_shortening), "{new}");
+        assert_eq!(state.sparing_rules().count(), sparing, "{new}");
+    }
+}

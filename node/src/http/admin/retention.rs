@@ -1,5 +1,6 @@
 //! Warns of what a shorter retention deletes, and ends its wait.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use actix_web::{HttpRequest, HttpResponse, web};
@@ -14,8 +15,8 @@ use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 use crate::http::guard::caller_of;
 use crate::http::query_api::QueryApi;
-use crate::read::EndpointReach;
 use crate::read::sources::TimeRange;
+use crate::read::{EndpointReach, ReaderKind};
 use crate::read::{Querier, TenantScope};
 use crate::tenants::users::Tenants;
 
@@ -43,30 +44,49 @@ pub(super) async fn idle_rules(request: &HttpRequest, edge: &AdminEdge) -> Vec<S
     let api = api.filter(|_| sees_rules(request, edge));
     let Some(api) = api else { return Vec::new() };
     let state = edge.cluster.state();
-    let mut lines = Vec::new();
+    let mut idle = BTreeSet::new();
     let search = async {
-        for (tenant, pending) in state.shortening_cutoffs() {
-            for rule in pending.sparing_rules() {
-                if is_idle(&api.querier, tenant, rule).await == Some(true) {
-                    lines.push(format!(
-                        "the retention rule {:.200} of tenant {tenant} matches no series of the \
-                         last hour. If that is a typo, a later rule erases what it should keep",
-                        rule.selector()
-                    ));
-                }
+        let spared = Vec::from_iter(state.sparing_rules().enumerate());
+        for (at, (tenant, rule)) in &spared {
+            idle.extend(
+                is_idle(&api.querier, tenant, rule, RECENT_MS).await.filter(|it| *it).map(|_| *at),
+            );
+        }
+        // A rule may keep series that are rare or have ended. That is no reason for a warning,
+        // except while a shortening can still be withdrawn.
+        for (at, (tenant, rule)) in spared {
+            if idle.contains(&at)
+                && !state.shortening_cutoffs().any(|(name, _)| name == tenant)
+                && is_idle(&api.querier, tenant, rule, i64::MAX).await == Some(false)
+            {
+                idle.remove(&at);
             }
         }
     };
     timeout(SEARCH_TIME_MAX, search).await.ok();
-    lines
+    let found = state.sparing_rules().enumerate().filter(|(at, _)| idle.contains(at));
+    let lines = found.map(|(_, (tenant, rule))| {
+        format!(
+            "the retention rule {:.200} of tenant {tenant} matches no series of the last hour. If \
+             that is a typo, a later rule erases what it should keep",
+            rule.selector()
+        )
+    });
+    lines.collect()
 }
 
-async fn is_idle(querier: &Querier, tenant: &str, rule: &RetentionRule) -> Option<bool> {
+async fn is_idle(
+    querier: &Querier,
+    tenant: &str,
+    rule: &RetentionRule,
+    age_ms: i64,
+) -> Option<bool> {
     let mut options = querier.options(TenantScope::Only([TenantName::new(tenant).ok()?].into()));
     options.partial_response = false;
+    options.reader = ReaderKind::Maintenance;
     options.reach = EndpointReach::Nowhere;
     let end_ms = querier.parts.clock.now_ms();
-    let times = TimeRange { start_ms: end_ms - RECENT_MS, end_ms };
+    let times = TimeRange { start_ms: end_ms - age_ms, end_ms };
     let running = querier.admit(options).await.ok()?;
     let selectors = vec![rule.compile()?];
     Some(running.label_values(METRIC_NAME, &selectors, times).await.ok()?.items.is_empty())

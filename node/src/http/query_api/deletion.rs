@@ -19,9 +19,9 @@ use crate::blocks::permit::DeleteSeries;
 use crate::http::admin::AdminEdge;
 use crate::http::guard::caller_of;
 use crate::http::tenant::{may_choose_tenant, tenants_of};
-use crate::read::EndpointReach;
 use crate::read::TenantScope;
 use crate::read::sources::TimeRange;
+use crate::read::{EndpointReach, ReaderKind};
 use crate::server::endpoints::DELETION_PATHS;
 use crate::tenants::users::Tenants;
 
@@ -200,6 +200,7 @@ impl<'a> Call<'a> {
         let mut options = self.api.querier.options(TenantScope::Only([tenant.clone()].into()));
         options.replica_labels.clear();
         options.partial_response = true;
+        options.reader = ReaderKind::Maintenance;
         options.reach = EndpointReach::OnlyWarn;
         // A selector must delete the series that a query with it shows.
         let omits_label =

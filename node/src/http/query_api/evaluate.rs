@@ -95,7 +95,7 @@ impl QueryApi {
         options.lookback = lookback(&params)?.unwrap_or(options.lookback);
         options.origin.iter_mut().for_each(|origin| origin.times = Some(times));
         options.stats = response.stats.is_some();
-        self.querier.await_switches(&mut options, params.query(), times).await;
+        self.querier.await_switches(&mut options, Some((params.query(), times))).await;
         let running = self.querier.admit(options).await?;
         let slot = running.slot().clone();
         let knows_chunks = request.version() >= Version::HTTP_11;

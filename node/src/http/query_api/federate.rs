@@ -20,9 +20,9 @@ use super::answer::Answer;
 use super::params::{Params, parse_filters};
 use super::reply::ApiError;
 use crate::config::millis;
-use crate::read::ReadError;
 use crate::read::export::{Export, ExportRequest, ExportedSeries};
 use crate::read::sources::TimeRange;
+use crate::read::{ReadError, ReaderKind};
 
 /// `/federate`.
 pub async fn federate(request: HttpRequest, api: web::Data<QueryApi>) -> HttpResponse {
@@ -33,7 +33,8 @@ impl QueryApi {
     async fn federate(&self, request: &HttpRequest) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
         let texts = params.selector_texts()?;
-        let (options, hides_tenant) = self.export_options(request, &params)?;
+        let (options, hides_tenant) =
+            self.export_options(request, &params, ReaderKind::Federation)?;
         let accept = request.headers().get(ACCEPT).and_then(|value| value.to_str().ok());
         let format = Format::accepted_by(accept.unwrap_or_default());
         let lookback_ms = millis(options.lookback);

@@ -58,9 +58,7 @@ impl QueryApi {
         let running = self.querier.admit(options).await?;
         let selectors = screened(&running, texts, times).await?;
         let budget = running.slot().budget.clone();
-        let standing = running.lookup_warnings();
         let encode = move |Found { mut items, mut warnings }: Found<LabelSets>| {
-            warnings.extend(standing);
             if limit.is_some_and(|limit| items.truncate(limit)) {
                 warnings.insert(TRUNCATED.to_owned());
             }
@@ -110,7 +108,6 @@ impl QueryApi {
         limit: Option<usize>,
     ) -> Result<HttpResponse, ApiError> {
         let Found { items, mut warnings } = found;
-        warnings.extend(running.lookup_warnings());
         let mut items: Vec<String> = items.into_iter().collect();
         truncate(&mut items, &mut warnings, limit);
         if items.iter().map(|text| text.len() + 3).sum::<usize>() <= WRITTEN_AT_ONCE_BYTES_MAX {

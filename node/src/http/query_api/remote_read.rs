@@ -24,9 +24,8 @@ use super::params::Params;
 use super::reply::ApiError;
 use crate::read::export::wire::{by_message, put_field_head, put_labels};
 use crate::read::export::{ChunkForm, Export, ExportRequest};
-use crate::read::notices::{NoticeEffect, ReaderKind};
 use crate::read::sources::TimeRange;
-use crate::read::{Budget, ReadError};
+use crate::read::{Budget, ReadError, ReaderKind};
 
 mod verbatim;
 
@@ -51,8 +50,9 @@ impl QueryApi {
         payload: web::Payload,
     ) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
-        let (mut options, hides_tenant) = self.export_options(request, &params)?;
         let is_for_export = params.flag("export", false)?;
+        let reader = if is_for_export { ReaderKind::Export } else { ReaderKind::RemoteRead };
+        let (mut options, hides_tenant) = self.export_options(request, &params, reader)?;
         if is_for_export {
             options.partial_response = params.flag("partial_response", false)?;
         }
@@ -61,6 +61,7 @@ impl QueryApi {
             return Err(ApiError::unsupported("the Content-Encoding of remote read is snappy"));
         }
         let sent = read_body(payload).await?;
+        self.querier.await_switches(&mut options, None).await;
         let running = self.querier.admit(options).await?;
         let read = running.compute(move || decode_remote_read(&sent)).await?.map_err(refused)?;
         let mut body = Vec::new();
@@ -69,7 +70,6 @@ impl QueryApi {
         if is_for_export {
             all = Vec::from_iter(verbatim::joined(all));
         }
-        let mut coarser = None;
         for (number, wanted) in (0..).zip(all) {
             let output = Output { number, labels_only: wanted.labels_only };
             let written = running.export(wanted, move |export| {
@@ -77,15 +77,11 @@ impl QueryApi {
                     ResponseType::Samples => output.put_samples(export, &mut body)?,
                     ResponseType::StreamedXorChunks => output.put_frames(export, &mut body)?,
                 }
-                Ok((body, export.coarser_chunks()))
+                Ok(body)
             });
-            (body, coarser) = written.await?.items;
+            body = written.await?.items;
         }
         let slot = running.slot().clone();
-        if let Some(fatal) = slot.notices().with(NoticeEffect::Fail, ReaderKind::RemoteRead).next()
-        {
-            return Err(ApiError::execution(fatal.to_string()));
-        }
         let headers = match read.response_type {
             ResponseType::Samples => {
                 let budget = slot.budget.clone();
@@ -94,8 +90,7 @@ impl QueryApi {
             }
             ResponseType::StreamedXorChunks => vec![(CONTENT_TYPE, CHUNKS_TYPE)],
         };
-        let caveats =
-            is_for_export.then(|| verbatim::caveats(slot.notices().iter().chain(&coarser)));
+        let caveats = is_for_export.then(|| verbatim::caveats(&slot.notices()));
         let mut response = Answer::written(body, slot).response(self.parts().blocking.clone());
         for (name, value) in headers {
             response.headers_mut().insert(name, HeaderValue::from_static(value));

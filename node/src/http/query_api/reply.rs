@@ -158,6 +158,7 @@ impl From<QuerierError> for ApiError {
             QuerierError::Timeout(text) => ApiError::timeout(text),
             QuerierError::Invalid(text) => invalid("query", &text),
             QuerierError::Blocked(text) => ApiError::bad_data(text),
+            QuerierError::Inexact(text) => ApiError::execution(text),
             QuerierError::Canceled(text) => ApiError { text, ..QueryError::Canceled.into() },
             QuerierError::Engine(error) => error.into(),
             QuerierError::Read(error) => error.into(),

@@ -14,7 +14,7 @@ use crate::http::guard::{caller_of, has_own_tenants};
 use crate::http::tenant::{
     FORWARDED_FOR, header_text, may_choose_tenant, report_ignored, tenants_of,
 };
-use crate::read::{QueryOptions, TenantScope};
+use crate::read::{QueryOptions, ReaderKind, TenantScope};
 use crate::server::access::Access;
 use crate::server::endpoints::handler_of;
 use crate::server::guard::RefusesPartial;
@@ -30,6 +30,8 @@ const REPLICA_LABELS_MAX: usize = 64;
 static DASHBOARD: HeaderName = HeaderName::from_static("x-dashboard-uid");
 static PANEL: HeaderName = HeaderName::from_static("x-panel-id");
 static GRAFANA_USER: HeaderName = HeaderName::from_static("x-grafana-user");
+/// Grafana sets it for the queries of its own rules.
+static FROM_ALERT: HeaderName = HeaderName::from_static("fromalert");
 static RULE_UID: HeaderName = HeaderName::from_static("x-rule-uid");
 
 impl QueryApi {
@@ -76,8 +78,16 @@ impl QueryApi {
         }
         options.origin = Some(origin_of(request, params)?);
         options.replica_labels = self.replica_labels(params)?;
-        options.partial_response = params.flag("partial_response", options.partial_response)?
-            && !request.extensions().contains::<RefusesPartial>();
+        // These clients ignore warnings.
+        let is_alert =
+            header_text(request, &FROM_ALERT).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        let is_strict_user = request.extensions().contains::<RefusesPartial>();
+        options.partial_response = params
+            .flag("partial_response", options.partial_response && !is_alert)?
+            && !is_strict_user;
+        if !options.partial_response && (is_alert || is_strict_user) {
+            options.reader = ReaderKind::Unattended;
+        }
         if let Some(ms) = params.duration("timeout")? {
             options.timeout = Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         }
@@ -90,6 +100,7 @@ impl QueryApi {
         &self,
         request: &HttpRequest,
         params: &Params,
+        reader: ReaderKind,
     ) -> Result<(QueryOptions, bool), ApiError> {
         // A scrape configuration has its parameters as lists.
         if params.all("tenant").nth(1).is_some() {
@@ -100,8 +111,12 @@ impl QueryApi {
         }
         let mut options = self.options(request, params)?;
         options.partial_response = false;
-        // Without the flag, a sent tenant label stays exported on these paths: scrapers rely on it.
-        let hides_tenant = options.omits_tenant_label && !self.querier.omits_tenant_label;
+        options.reader = reader;
+        // Without the flag, a sent tenant label is still renamed, because scrapers rely on that.
+        // Only `granary export` gets it as it was sent.
+        let hides_tenant = options.omits_tenant_label
+            && !self.querier.omits_tenant_label
+            && reader != ReaderKind::Export;
         options.omits_tenant_label &= !hides_tenant;
         Ok((options, hides_tenant))
     }

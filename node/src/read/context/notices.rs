@@ -58,66 +58,87 @@ pub(crate) enum Notice {
     SplitByTenant { label: String },
     /// A cluster that has stopped has left rules or deletions in the directory of the bucket.
     NotRestored { cluster: String },
+    /// A shortened retention rule hides samples, and can still be withdrawn.
+    PendingCutoff { tenant: String },
 }
 
-/// The columns of [`Notice::effect`]. A strict reader accepts no partial response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Who reads. The order is that of the columns of [`effects`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ReaderKind {
+    /// PromQL and lookups over HTTP.
     Query,
-    StrictQuery,
-    /// It reads as a strict query does until its group stops waiting.
+    /// The same for a client that ignores warnings, such as Grafana's alert rules or KEDA.
+    Unattended,
+    /// A warning becomes the rule's last error.
     Rule,
-    /// `--allow-missing-data` lets it accept inexact results.
+    /// A warning stops the command, unless it has `--allow-missing-data`.
     Backfill,
+    /// `granary export`. A warning stops the command, unless a flag allows it.
+    Export,
     /// Its response has no place for a warning.
     RemoteRead,
+    /// Nor has this one.
+    Federation,
     StoreApi,
-    /// Thanos makes an error of any warning then.
+    /// A call that refuses partial responses, for which Thanos makes an error of any warning.
     StrictStoreApi,
+    /// The node's own checks and previews. They do not count as reads.
+    Maintenance,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoticeEffect {
+    /// The reader's data is right all the same, or it never gets this notice.
     Ignore,
     /// Unlike a warning, an info lets caches keep the response.
     Inform,
     Warn,
     Fail,
+    /// The stage that would raise the notice gives this reader the right data instead.
+    Avoid,
+}
+
+/// A reader that cannot carry a warning must get right data or an error.
+#[rustfmt::skip]
+fn effects(notice: &Notice) -> [NoticeEffect; 10] {
+    use Notice::*;
+    use NoticeEffect::{Avoid as Fix, Fail, Ignore as No, Inform as Info, Warn};
+    match notice {
+        // These take effect in their read; see `ReadContext::accept_missing`.
+        Incomplete(_) | AlternatingEndpoint { .. } => [No; 10],
+        EndpointLeftOut { .. } => [Warn; 10],
+        //                           Query Unatt Rule  Backf Expor Remot Feder Store Stric Maint
+        Downsampled =>              [Info, Info, No,   Warn, No,   No,   No,   No,   No,   No],
+        Coarser { .. } =>           [Info, Info, No,   Warn, Warn, No,   No,   Warn, No,   No],
+        CoarserForCluster =>        [No,   No,   No,   No,   No,   No,   No,   Warn, Fail, No],
+        CoarserAtEndpoint { .. } => [Info, Info, No,   Warn, Warn, No,   No,   No,   No,   No],
+        NeedsRaw =>                 [Warn, Fail, Warn, Warn, No,   No,   No,   No,   No,   No],
+        ShortRange { .. } =>        [Warn, Fail, Warn, Warn, No,   No,   No,   No,   No,   No],
+        Conflict =>                 [Warn, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
+        FalseReset =>               [Warn, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
+        LostWindows =>              [Warn, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
+        OnlyMeans =>                [Warn, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
+        ShardsMerged { .. } =>      [Warn, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
+        NotRestored { .. } =>       [Warn, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
+        // The ruler waits for a switch itself. Federation sends each sample with its time.
+        Switching =>                [Warn, Fail, No,   Warn, Warn, Fail, No,   Warn, Fail, No],
+        PendingCutoff { .. } =>     [Warn, Fix,  Fix,  Fix,  Fix,  Fix,  Fix,  Warn, Fix,  Fix],
+        // These are guesses about the senders. Each series has the samples that were sent.
+        NotDeduplicated { .. } =>   [Warn, Warn, No,   No,   No,   No,   No,   No,   No,   No],
+        InterleavedSenders =>       [Warn, Warn, Warn, Warn, No,   No,   No,   No,   No,   No],
+        SplitByLabel { .. } =>      [Warn, Warn, Warn, Warn, No,   No,   No,   Warn, No,   No],
+        SplitByTenant { .. } =>     [Warn, Warn, No,   No,   No,   No,   No,   Warn, No,   No],
+    }
 }
 
 impl Notice {
     pub(crate) fn effect(&self, reader: ReaderKind) -> NoticeEffect {
-        use NoticeEffect::{Fail, Ignore as No, Inform as Info, Warn};
-        #[rustfmt::skip]
-        let row = match self {
-            // Query, strict query, rule, backfill, remote read, StoreAPI, strict StoreAPI.
-            Notice::Incomplete(_) =>              [Warn, Fail, Warn, Fail, Fail, Warn, Fail],
-            Notice::AlternatingEndpoint { .. } => [Warn, Fail, Warn, Fail, Fail, Warn, Fail],
-            Notice::EndpointLeftOut { .. } =>     [No,   No,   No,   No,   No,   No,   No],
-            Notice::Downsampled =>                [Info, Info, No,   Fail, No,   No,   No],
-            Notice::Coarser { .. } =>             [Info, Info, No,   Fail, No,   Warn, No],
-            Notice::CoarserForCluster =>          [No,   No,   No,   No,   No,   Warn, Fail],
-            Notice::CoarserAtEndpoint { .. } =>   [Info, Info, No,   Fail, No,   No,   No],
-            Notice::NeedsRaw =>                   [Warn, Warn, No,   Fail, No,   No,   No],
-            Notice::ShortRange { .. } =>          [Warn, Warn, No,   Fail, No,   No,   No],
-            Notice::Conflict =>                   [Warn, Warn, Warn, Fail, No,   Warn, No],
-            Notice::FalseReset =>                 [Warn, Warn, Warn, Fail, Fail, Warn, Fail],
-            Notice::LostWindows =>                [Warn, Warn, Warn, Fail, Fail, Warn, Fail],
-            Notice::OnlyMeans =>                  [Warn, Warn, Warn, Fail, Fail, Warn, Fail],
-            Notice::NotDeduplicated { .. } =>     [Warn, Warn, No,   No,   No,   No,   No],
-            Notice::InterleavedSenders =>         [Warn, Warn, Warn, Fail, No,   No,   No],
-            Notice::ShardsMerged { .. } =>        [Warn, Warn, Warn, Fail, No,   Warn, No],
-            Notice::Switching =>                  [Warn, Warn, No,   Fail, No,   Warn, No],
-            Notice::SplitByLabel { .. } =>        [Warn, Warn, Warn, Fail, No,   Warn, No],
-            Notice::SplitByTenant { .. } =>       [Warn, Warn, No,   No,   No,   Warn, No],
-            Notice::NotRestored { .. } =>         [Warn, Warn, No,   Fail, No,   Warn, No],
-        };
-        row[reader as usize]
+        effects(self)[reader as usize]
     }
 
-    /// Such a notice takes effect in its read, which may then be tried in another way.
+    /// A read that fails for missing data may be tried again in another way.
     pub(crate) fn is_missing_data(&self) -> bool {
-        self.effect(ReaderKind::StrictQuery) == NoticeEffect::Fail
+        matches!(self, Notice::Incomplete(_) | Notice::AlternatingEndpoint { .. })
     }
 
     /// Whether raw samples are gone for some of the time.
@@ -224,6 +245,11 @@ impl fmt::Display for Notice {
                  cluster {cluster} has left deletions or rules in the bucket. Run `granary cluster \
                  restore {cluster}`, or `granary bucket claim {cluster}` to give up its rules"
             ),
+            Notice::PendingCutoff { tenant } => write!(
+                f,
+                "older samples are hidden: the retention rules of tenant {tenant} were shortened. \
+                 `granary status` shows until when correcting them brings the samples back"
+            ),
         }
     }
 }
@@ -252,13 +278,12 @@ impl Notices {
         self.0.retain(keeps);
     }
 
-    /// Those that have yet to take this effect. Missing data is in the warnings of its read.
     pub(crate) fn with(
         &self,
         effect: NoticeEffect,
         reader: ReaderKind,
     ) -> impl DoubleEndedIterator<Item = &Notice> {
-        self.iter().filter(move |it| it.effect(reader) == effect && !it.is_missing_data())
+        self.iter().filter(move |it| it.effect(reader) == effect)
     }
 
     pub(crate) fn write(
@@ -286,9 +311,9 @@ mod tests {
 
     #[test]
     fn downsampled_data_fails_and_warns_no_strict_reader() {
-        use ReaderKind::{RemoteRead, Rule, StrictQuery, StrictStoreApi};
+        use ReaderKind::{RemoteRead, Rule, StrictStoreApi, Unattended};
         for notice in [Notice::Downsampled, Notice::Coarser { found_ms: 300_000, allowed_ms: 0 }] {
-            let found = [StrictQuery, Rule, RemoteRead, StrictStoreApi].map(|it| notice.effect(it));
+            let found = [Unattended, Rule, RemoteRead, StrictStoreApi].map(|it| notice.effect(it));
             assert_eq!(
                 found,
                 [

@@ -6,12 +6,13 @@ use cluster::ClusterState;
 use proto::TenantName;
 use proto::tombstones::Tombstones;
 
-use super::{LabelRules, Sources, TenantScope};
+use super::{LabelRules, ReaderKind, Sources, TenantScope};
 use crate::tenants::label_policy::LabelPolicy;
 
 /// The choices that hold for all reads of one query.
 #[derive(Clone)]
 pub(crate) struct ReaderRequest {
+    pub reader: ReaderKind,
     pub scope: TenantScope,
     /// The series of `scope` that the reader may see, if not all.
     pub policy: Option<LabelPolicy>,
@@ -31,6 +32,7 @@ impl ReaderRequest {
     /// A request for all raw samples of these tenants, which fails if data is missing.
     pub(crate) fn new(scope: TenantScope, labels: LabelRules, sources: &Sources) -> ReaderRequest {
         ReaderRequest {
+            reader: ReaderKind::Query,
             scope,
             policy: None,
             labels,

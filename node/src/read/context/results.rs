@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use proto::rpc::HeadPage;
-use proto::{Matcher, MetadataEntry};
+use proto::{Matcher, MetadataEntry, TenantName};
 
 use super::{Budget, Notice, ReadError};
 
@@ -13,6 +13,9 @@ const ALLOCATION_BYTES: usize = 16;
 /// Selectors as the HTTP API takes them: a series counts if it fulfils all matchers of any of
 /// them. Without selectors all series count.
 pub type Selectors = Vec<Vec<Matcher>>;
+
+/// Names of metrics, each with its tenant. `None` stands for all tenants of the reader.
+pub(crate) type ReturnedMetrics = BTreeSet<(Option<TenantName>, String)>;
 
 /// Something found, and why it may be incomplete.
 #[derive(Debug, Default)]
@@ -46,7 +49,7 @@ impl<T> Fetched<T> {
     }
 }
 
-/// Receives the series in the heads of all nodes, page by page. Several nodes may send the same one.
+/// Receives the series in the heads of all nodes, page by page. Several nodes may send each.
 pub(crate) trait PageSink: Send {
     fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError>;
 }

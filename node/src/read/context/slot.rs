@@ -14,11 +14,11 @@ use query::{Memory, SourceError};
 use storage::{Budget, SharedMemory, StorageError};
 use tokio::sync::Notify;
 
-use super::ReadError;
 use super::calls::Calls;
 use super::costs::Costs;
 use super::notices::{Notice, Notices};
 use super::shards::Sharded;
+use super::{ReadError, ReturnedMetrics};
 use crate::tenants::cpu_quota::{CpuAccount, CpuQuota, CpuQuotas};
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
 use crate::threads::{CpuTime, giving_way};
@@ -67,6 +67,8 @@ struct QueryState {
     /// Whether all of its work is polled on the pool.
     is_on_pool: AtomicBool,
     notices: Mutex<Notices>,
+    /// Set if the reader has sent a selector that counts for the metrics which it returns.
+    returned: OnceLock<Mutex<ReturnedMetrics>>,
     /// Nodes that have failed or were too slow.
     missed: Mutex<BTreeSet<NodeId>>,
     /// Set if the reader has asked for statistics.
@@ -355,6 +357,26 @@ impl QuerySlot {
     /// Those that were noted since the last call.
     pub(crate) fn take_notices(&self) -> Notices {
         std::mem::take(&mut self.query.notices.lock())
+    }
+
+    pub(crate) fn collect_returned_if(&self, is_needed: bool) {
+        if is_needed {
+            self.query.returned.get_or_init(Mutex::default);
+        }
+    }
+
+    pub(crate) fn collects_returned(&self) -> bool {
+        self.query.returned.get().is_some()
+    }
+
+    pub(crate) fn add_returned(&self, metrics: ReturnedMetrics) {
+        if let Some(all) = self.query.returned.get() {
+            all.lock().extend(metrics);
+        }
+    }
+
+    pub(crate) fn take_returned(&self) -> ReturnedMetrics {
+        self.query.returned.get().map(|all| std::mem::take(&mut *all.lock())).unwrap_or_default()
     }
 
     /// Tells all work for the query to end: nobody waits for its answer.

@@ -57,7 +57,7 @@ impl Sources {
     }
 
     /// See [`BucketReader::times_of`].
-    pub(crate) fn bucket_times(&self, of: &Selection, share: BucketShare) -> Option<TimeRange> {
+    pub(crate) fn times_in_bucket(&self, of: &Selection, share: BucketShare) -> Option<TimeRange> {
         self.bucket.as_ref()?.times_of(of, share)
     }
 

@@ -19,7 +19,7 @@ use crate::config::QueryConfig;
 use crate::metrics::{Metrics, Reason};
 use crate::read::context::{
     Across, Admission, EndpointReach, LabelRules, PartialResponse, QuerySlot, ReadContext,
-    ReaderRequest, Sources, Staged, TenantScope,
+    ReaderKind, ReaderRequest, Sources, Staged, TenantScope,
 };
 use crate::read::select::Pipeline;
 use crate::read::sources::endpoints::Endpoints;
@@ -70,6 +70,7 @@ pub struct QueryOptions {
     pub lookback: Duration,
     /// Whether the result has timings and counts of samples.
     pub stats: bool,
+    pub(crate) reader: ReaderKind,
     /// Without one, the query is in no list.
     pub(crate) origin: Option<Origin>,
     /// The series of `scope` that the reader may see, if not all.
@@ -149,6 +150,7 @@ impl Querier {
             timeout: settings.timeout,
             lookback: settings.lookback,
             stats: false,
+            reader: ReaderKind::Query,
             origin: None,
             policy: None,
             reach: EndpointReach::All,
@@ -203,12 +205,13 @@ impl Querier {
         let QueryParts { sources, tenant_label, .. } = &self.parts;
         let mut labels = LabelRules::of(tenant_label.clone(), options.replica_labels, sources);
         labels.hides_tenant = options.omits_tenant_label && options.scope.payer().is_some();
-        labels.keeps_own_name = options.across.is_some();
+        labels.keeps_own_name = options.across.is_some() || options.reader == ReaderKind::Export;
         let scope = match &options.across {
             Some(Across::Sources(tenants)) => tenants.clone(),
             Some(Across::Results) | None => options.scope.clone(),
         };
         ReaderRequest {
+            reader: options.reader,
             policy: options.policy,
             resolution_max_ms: options.resolution_max_ms,
             partial: match (options.partial_response, options.accepts_losses) {

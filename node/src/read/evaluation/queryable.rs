@@ -36,7 +36,7 @@ pub(crate) async fn select_noting(
         0 => (ReadPurpose::Instant, PairEnds::WithFurtherReads),
         _ => (ReadPurpose::Range, PairEnds::Unneeded),
     };
-    let MergedRead { merged, warnings, sample_notices } =
+    let MergedRead { merged, missing, sample_notices } =
         pipeline.series(&[selection], rules, ends, dictionary).await?;
     let too_coarse = sample_notices.iter().find_map(|it| too_coarse_for(request, it));
     let notices = Notices::from_iter(sample_notices.into_iter().chain(too_coarse));
@@ -49,7 +49,7 @@ pub(crate) async fn select_noting(
         notices: notices.clone(),
         noted: Once::new(),
     });
-    Ok((SeriesSet { batches, warnings, infos: Vec::new() }, notices))
+    Ok((SeriesSet { batches, warnings: missing, infos: Vec::new() }, notices))
 }
 
 /// Returns a further notice if `notice` reports data that is too coarse for this selector.

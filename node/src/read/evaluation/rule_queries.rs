@@ -17,6 +17,7 @@ use tokio::time::Instant;
 
 use super::late::{DueTimes, Evidence, Punctuality, RuleRead};
 use super::running::prepare_error;
+use super::screening::count_reads;
 use super::workspace::{PieceSettings, PieceTotals, QuerySpace};
 use super::{QuerierError, RunningQuery, distributed};
 use crate::metrics::Metrics;
@@ -267,6 +268,9 @@ impl<T: Send + 'static> BatchRun<T> {
         let now = Instant::now();
         let notices = self.pipeline.context.slot.take_notices();
         let notice = notices.with(NoticeEffect::Warn, ReaderKind::Rule).next_back().cloned();
+        // This one holds for all rules of the batch, although they may have selected together.
+        let standing = notices.iter().filter(|it| matches!(it, Notice::NotRestored { .. }));
+        self.pipeline.context.slot.note(standing.cloned());
         let punctuality = evidence.punctuality();
         let awaited_ms = self.batch.time_ms.saturating_sub(self.batch.wait_ms);
         let is_late = punctuality.due_ms() >= Some(awaited_ms) || punctuality.has_gap;
@@ -278,16 +282,9 @@ impl<T: Send + 'static> BatchRun<T> {
 
     fn plan(&self, text: &str) -> Result<Plan, QueryError> {
         let plan = self.engine.prepare_at(&self.batch.parsed.get(text)?, self.batch.time_ms)?;
-        let ReaderRequest { scope, labels, .. } = &*self.pipeline.context.request;
+        let selectors = plan.requests().iter().map(|request| &request.matchers);
         let reads = Reads::by_rule(self.batch.time_ms);
-        for request in plan.requests() {
-            self.metrics.tracker.reads.record(
-                scope,
-                &labels.tenant_label,
-                &request.matchers,
-                reads,
-            );
-        }
+        count_reads(&self.pipeline.context, &self.metrics, reads, selectors);
         Ok(plan)
     }
 

@@ -11,8 +11,10 @@ use tokio::time::{Instant, timeout_at};
 use super::workspace::{PieceSettings, QuerySpace};
 use super::{QueryParts, distributed};
 use crate::metrics::Reason;
-use crate::read::context::notices::{NoticeEffect, Notices, ReaderKind};
-use crate::read::context::{Notice, QuerySlot, ReadError, ReaderRequest, Selectors, TimeRange};
+use crate::read::context::notices::Notices;
+use crate::read::context::{
+    Notice, NoticeEffect, QuerySlot, ReadError, ReaderRequest, Selectors, TimeRange,
+};
 use crate::read::select::{Pipeline, stored_selections};
 use crate::tracking::Tracked;
 
@@ -39,6 +41,9 @@ pub enum QuerierError {
     /// The limits file forbids the query.
     #[error("{0}")]
     Blocked(String),
+    /// The result may be wrong, and the reader has no way to show a warning.
+    #[error("{0}")]
+    Inexact(String),
     /// Somebody has canceled the query.
     #[error("{0}")]
     Canceled(String),
@@ -70,6 +75,7 @@ impl QuerierError {
             QuerierError::NoSlot(_)
             | QuerierError::Invalid(_)
             | QuerierError::Blocked(_)
+            | QuerierError::Inexact(_)
             | QuerierError::Canceled(_)
             | QuerierError::Engine(_)
             | QuerierError::Read(_)
@@ -95,6 +101,7 @@ pub struct RunningQuery<'a> {
 impl Drop for RunningQuery<'_> {
     fn drop(&mut self) {
         self.pipeline.context.slot.cancel();
+        self.count_returned();
         self.parts.metrics.count_query(&self.request().scope.payer(), self.began.elapsed());
     }
 }
@@ -140,7 +147,7 @@ impl RunningQuery<'_> {
             slot.count_costs();
             self.pipeline.context.sources.views.view()
         });
-        let reader = ReaderKind::Query;
+        let reader = self.request().reader;
         let finish = move |mut result: QueryResult| {
             let mut notices = slot.notices();
             review(&mut notices);
@@ -157,14 +164,6 @@ impl RunningQuery<'_> {
             encode(result)
         };
         self.read(distributed::run(plan, &space, finish)).await
-    }
-
-    /// The warnings for a list of series or labels, whatever it finds.
-    pub(crate) fn lookup_warnings(&self) -> Vec<String> {
-        let former = self.parts.sources.bucket.as_ref().and_then(|it| it.unrestored_cluster());
-        self.slot().note(former.map(|cluster| Notice::NotRestored { cluster }));
-        let notices = self.slot().notices();
-        notices.with(NoticeEffect::Warn, ReaderKind::Query).map(ToString::to_string).collect()
     }
 
     /// A selector as matchers on stored labels. A series must match all matchers of one list.
@@ -201,11 +200,20 @@ impl RunningQuery<'_> {
         self.in_time(computed).await?.ok_or(QuerierError::Panicked)
     }
 
+    /// Runs a step that reads. It fails if the query has a notice that its reader cannot accept.
     pub(crate) async fn read<T>(
         &self,
         step: impl Future<Output = Result<T, impl Into<QuerierError>>>,
     ) -> Result<T, QuerierError> {
-        self.in_time(step).await?.map_err(|error| self.counted(error.into()))
+        let found = self.in_time(step).await?.map_err(|error| self.counted(error.into()))?;
+        match self.slot().notices().with(NoticeEffect::Fail, self.request().reader).next() {
+            None => Ok(found),
+            // A later attempt succeeds.
+            Some(it @ (Notice::Switching | Notice::NotRestored { .. })) => {
+                Err(self.counted(ReadError::Unavailable(it.to_string()).into()))
+            }
+            Some(it) => Err(self.counted(QuerierError::Inexact(it.to_string()))),
+        }
     }
 
     /// Shows the query as failed in the lists and the log.

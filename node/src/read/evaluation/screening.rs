@@ -1,14 +1,15 @@
 //! Refuses the queries that the limits file blocks, and records which metrics the others read.
 
 use proto::Matcher;
+use proto::labels::METRIC_NAME;
 use query::syntax::parse;
 use query::{Plan, QueryTimes};
 
 use super::{QuerierError, RunningQuery};
-use crate::metrics::Reason;
-use crate::read::context::TimeRange;
+use crate::metrics::{Metrics, Reason};
+use crate::read::context::{ReadContext, ReaderKind, ReaderRequest, TenantScope, TimeRange};
 use crate::tenants::blocked_queries::{Candidate, QueryPolicy, normal_text, selector_text};
-use crate::tracking::reads::Reads;
+use crate::tracking::reads::{CountsFor, Reads};
 
 /// Grafana rounds the start of a call for labels down by up to so much, to cache the response.
 const ROUNDING_MS: i64 = 3_600_000;
@@ -65,7 +66,7 @@ impl RunningQuery<'_> {
             self.check(policies, move || vec![QueryShape::of_plan(&plan, times, lookback_ms)])
                 .await?;
         }
-        self.record_reads(plan.requests().iter().map(|request| &request.matchers));
+        self.count_reads(plan.requests().iter().map(|request| &request.matchers));
         Ok(())
     }
 
@@ -78,12 +79,7 @@ impl RunningQuery<'_> {
     ) -> Result<(), QuerierError> {
         let texts = Vec::from_iter(selectors.iter().map(|it| selector_text(it)));
         self.tracked.iter().for_each(|tracked| tracked.describe(&texts.join(" or ")));
-        if labels_only {
-            return Ok(());
-        }
-        self.screen_selectors(&texts, times).await?;
-        self.record_reads(selectors.iter());
-        Ok(())
+        self.screen_selectors(if labels_only { &[] } else { &texts }, times).await
     }
 
     /// Checks selectors as a client has sent them. A call without a start has no length: clients
@@ -110,7 +106,7 @@ impl RunningQuery<'_> {
         times: TimeRange,
     ) -> Result<(), QuerierError> {
         let policies = self.parts.limits.policies(&self.request().scope);
-        if policies.is_empty() {
+        if policies.is_empty() || texts.is_empty() {
             return Ok(());
         }
         // A reader may ask for everything up to the end of time.
@@ -152,14 +148,41 @@ impl RunningQuery<'_> {
         })
     }
 
-    fn record_reads<'m>(&self, selectors: impl Iterator<Item = &'m Vec<Matcher>>) {
-        if self.tracked.as_ref().is_some_and(|tracked| tracked.origin().is_uncounted) {
-            return;
+    /// Every reader passes its selectors here once, as it has sent them.
+    pub(crate) fn count_reads<'m>(&self, selectors: impl IntoIterator<Item = &'m Vec<Matcher>>) {
+        let is_uncounted = self.tracked.as_ref().is_some_and(|it| it.origin().is_uncounted);
+        if !is_uncounted && self.request().reader != ReaderKind::Maintenance {
+            count_reads(&self.pipeline.context, &self.parts.metrics, self.reads(), selectors);
         }
-        let reads = Reads::by_query(self.parts.clock.now_ms());
-        let all = &self.parts.metrics.tracker.reads;
-        for matchers in selectors {
-            all.record(&self.request().scope, &self.parts.tenant_label, matchers, reads);
+    }
+
+    /// Records what `fetch/counting.rs` has collected, on this node and on others.
+    pub(super) fn count_returned(&self) {
+        for (tenant, name) in self.slot().take_returned() {
+            let own = tenant.map(|tenant| TenantScope::Only([tenant].into()));
+            let scope = own.as_ref().unwrap_or(&self.request().scope);
+            let name = [Matcher::equal(METRIC_NAME, &name)];
+            self.parts.metrics.tracker.reads.record(scope, "", &name, self.reads());
         }
+    }
+
+    fn reads(&self) -> Reads {
+        match self.request().reader {
+            ReaderKind::Rule => Reads::by_rule(self.parts.clock.now_ms()),
+            _ => Reads::by_query(self.parts.clock.now_ms()),
+        }
+    }
+}
+
+pub(super) fn count_reads<'m>(
+    context: &ReadContext,
+    metrics: &Metrics,
+    reads: Reads,
+    selectors: impl IntoIterator<Item = &'m Vec<Matcher>>,
+) {
+    let ReaderRequest { scope, labels, .. } = &*context.request;
+    for matchers in selectors {
+        let counts_for = metrics.tracker.reads.record(scope, &labels.tenant_label, matchers, reads);
+        context.slot.collect_returned_if(counts_for == CountsFor::Returned);
     }
 }

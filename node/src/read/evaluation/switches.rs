@@ -12,11 +12,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 impl Querier {
     /// This comes before [`Querier::admit`], so that the wait takes no slot from other tenants.
+    /// With a query, it waits only if that reads the tenants and times of the switch.
     pub(crate) async fn await_switches(
         &self,
         options: &mut QueryOptions,
-        query: &str,
-        times: QueryTimes,
+        query: Option<(&str, QueryTimes)>,
     ) {
         let QueryParts { sources, tenant_label, settings, blocking, .. } = &self.parts;
         let (tenants, _) = options.scope.split(tenant_label, &[]);
@@ -25,15 +25,18 @@ impl Querier {
         }
         let began = Instant::now();
         let timeout = options.timeout.min(settings.timeout);
-        let engine = Engine::new(self.engine_options(options));
-        let query = query.to_owned();
-        let Some(Ok(plan)) = blocking.run(move || engine.prepare(&query, times)).await else {
-            return;
-        };
-        let reads = plan.requests().iter();
-        let reads = reads.map(|it| (options.scope.split(tenant_label, &it.matchers).0, it.end_ms));
-        let reads = Vec::from_iter(reads);
-        drop(plan);
+        let mut reads = vec![(tenants, i64::MAX)];
+        if let Some((query, times)) = query {
+            let engine = Engine::new(self.engine_options(options));
+            let query = query.to_owned();
+            let Some(Ok(plan)) = blocking.run(move || engine.prepare(&query, times)).await else {
+                return;
+            };
+            let each = plan.requests().iter();
+            reads = each
+                .map(|it| (options.scope.split(tenant_label, &it.matchers).0, it.end_ms))
+                .collect();
+        }
         while began.elapsed() < WAIT_MAX.min(timeout / 2)
             && reads.iter().any(|(of, ms)| sources.views.is_switching(of, *ms, Duration::ZERO))
         {

@@ -282,7 +282,7 @@ impl Workspace for QuerySpace {
         request: &SelectRequest,
     ) -> Result<BTreeSet<String>, SourceError> {
         let (selectors, times) = self.selectors_of(request);
-        Ok(self.pipeline.strings(name, &self.context().selections(&selectors, times)).await?.items)
+        Ok(self.pipeline.strings(name, &selectors, times).await?.items)
     }
 }
 

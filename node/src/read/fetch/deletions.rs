@@ -23,8 +23,15 @@ mod dividing;
 
 use dividing::divide;
 
-/// For each tenant, the deleted ranges of the series that a read has lost or trimmed.
-type HiddenRanges = Vec<(TenantName, BTreeSet<(i64, i64)>)>;
+/// Tombstones of one tenant, each with the deleted ranges of the series that it has changed.
+type HiddenRanges = Vec<(Hiding, BTreeSet<(i64, i64)>)>;
+
+struct Hiding {
+    tenant: TenantName,
+    tombstones: Arc<Tombstones>,
+    /// Whether they are the cutoffs of a shortened retention that can still be withdrawn.
+    is_pending: bool,
+}
 
 pub(crate) struct WithoutDeleted<S>(pub S);
 
@@ -69,36 +76,45 @@ impl<S: Stage> WithoutDeleted<S> {
         let unlisted = unlisted_correction(context, selection, &tombstones)?;
         let Fetched { parts, mut notices } = self.0.series(context, selection).await?;
         notices.extend(unlisted);
-        let mut tombstones = Vec::from_iter(tombstones);
+        let each = tombstones.into_iter();
+        let mut all = Vec::from_iter(each.map(|(tenant, tombstones)| Hiding {
+            tenant,
+            tombstones,
+            is_pending: false,
+        }));
         // Lookups ignore the cutoffs of retention rules to stay fast.
         if effect == Effect::Hidden {
             let (cutoffs, overtaken) = cutoffs::of(context, selection)?;
-            tombstones.extend(cutoffs);
+            all.extend(cutoffs);
             notices.extend(overtaken);
         }
-        tombstones.retain(|(tenant, own)| parts.iter().any(|part| part.may_match(tenant, own)));
-        let (mut parts, changed) = if tombstones.is_empty() {
+        all.retain(|it| parts.iter().any(|part| part.may_match(&it.tenant, &it.tombstones)));
+        let (mut parts, changed) = if all.is_empty() {
             (parts, HiddenRanges::new())
         } else if context.slot.may_compute_inline(parts.iter().map(PackedSeries::len).sum()) {
-            hide(parts, &tombstones, selection)?
+            hide(parts, all, selection)?
         } else {
             let selection = selection.clone();
-            context.compute(move || hide(parts, &tombstones, &selection)).await??
+            context.compute(move || hide(parts, all, &selection)).await??
         };
-        // A correction stores its samples with this label. They continue the series that it corrects.
+        for (Hiding { tenant, is_pending, .. }, ranges) in &changed {
+            if *is_pending && ranges.iter().any(|(_, last_ms)| *last_ms >= selection.start_ms) {
+                notices.push(Notice::PendingCutoff { tenant: tenant.to_string() });
+            }
+        }
+        // A correction stores its samples with this label. They continue the corrected series.
         parts.iter_mut().for_each(|part| part.drop_label(REVISION_LABEL));
         Ok((Fetched { parts, notices }, changed))
     }
 
-    /// Without chunks, a read does not show when a series has samples. So each series with a deleted
-    /// range is dropped, and comes back if further reads find it outside of that range.
+    /// Without chunks, a read does not show when a series has samples. So each series with a
+    /// deleted range is dropped, and comes back if further reads find it outside of that range.
     async fn series_without_chunks(&self, context: &ReadContext, of: &Selection) -> SeriesResult {
-        let tombstones = tombstones(context, of, Effect::Stored);
         let (mut fetched, changed) = self.read(context, of, Effect::Stored).await?;
         let mut reads = Vec::new();
-        for (tenant, ranges) in &changed {
-            let gates = tombstones.get(tenant).into_iter().flat_map(|own| own.gates());
-            for gated in gates.map(|gate| narrowed_to(context, tenant, [gate.clone()], of)) {
+        for (Hiding { tenant, tombstones, .. }, ranges) in &changed {
+            for gated in tombstones.gates().map(|it| narrowed_to(context, tenant, [it.clone()], of))
+            {
                 reads.extend(zones(ranges, of).into_iter().map(|zone| Selection {
                     start_ms: zone.start_ms,
                     end_ms: zone.end_ms,
@@ -221,16 +237,16 @@ fn zones(ranges: &BTreeSet<(i64, i64)>, selection: &Selection) -> Vec<Zone> {
 
 fn hide(
     mut parts: Vec<PackedSeries>,
-    tombstones: &[(TenantName, Arc<Tombstones>)],
+    all: Vec<Hiding>,
     selection: &Selection,
 ) -> Result<(Vec<PackedSeries>, HiddenRanges), ReadError> {
     let mut changed = HiddenRanges::new();
-    for (tenant, own) in tombstones {
+    for it in all {
         let mut ranges = BTreeSet::new();
         for part in &mut parts {
-            ranges.append(&mut part.hide(tenant, own, selection)?);
+            ranges.append(&mut part.hide(&it.tenant, &it.tombstones, selection)?);
         }
-        changed.extend((!ranges.is_empty()).then(|| (tenant.clone(), ranges)));
+        changed.extend((!ranges.is_empty()).then_some((it, ranges)));
     }
     Ok((parts, changed))
 }

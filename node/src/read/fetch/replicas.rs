@@ -58,7 +58,7 @@ impl Stage for FromReplicas {
 }
 
 impl<'c> ReplicaSet<'c> {
-    /// Leaves out the local blocks whose series the bucket has in a merged block, with other labels.
+    /// Omits the local blocks whose series the bucket has in a merged block, with other labels.
     fn without_mixed_sources<'s>(&self, selection: &'s Selection) -> Cow<'s, Selection> {
         let mixed = self.sources.bucket.as_ref().map(|bucket| bucket.mixed_sources(selection));
         match mixed.filter(|blocks| !blocks.is_empty()) {

@@ -229,16 +229,6 @@ impl RunningQuery<'_> {
         self.cardinality_matching(&[], limit).await
     }
 
-    /// Like [`Self::cardinality`], for the tenants that match. Other matchers are ignored.
-    pub(crate) async fn cardinality_of(
-        &self,
-        matchers: &[Matcher],
-        limit: usize,
-    ) -> Result<Found<Cardinality>, QuerierError> {
-        let context = &self.pipeline.context;
-        self.read(count(context, context.split(matchers).0, Vec::new(), limit)).await
-    }
-
     /// Like [`Self::cardinality`], for the series that match all matchers.
     pub(crate) async fn cardinality_matching(
         &self,

@@ -49,6 +49,7 @@ impl RunningQuery<'_> {
         selectors: &[Vec<Matcher>],
         times: TimeRange,
     ) -> Result<Found<Vec<SeriesExemplars>>, QuerierError> {
+        self.count_reads(selectors);
         self.read(exemplars(&self.pipeline, selectors, times)).await
     }
 }
@@ -63,13 +64,12 @@ async fn exemplars(
     // A node of an earlier release would respond with samples.
     if !context.sources.views.stores_exemplars() {
         // A node that has just joined may only have an old state.
-        let warnings = context.report(notices_of_state(context, view)?).into_iter().collect();
-        return Ok(Found { items: Vec::new(), warnings });
+        return Ok(context.found(Vec::new(), context.report(notices_of_state(context, view)?)));
     }
     let each = selectors.iter().map(|matchers| context.selection(matchers, times));
     let selections = Vec::from_iter(each.map(|it| Selection { exemplars: true, ..it }));
     let names = Dictionary::new();
-    let MergedRead { merged, warnings, .. } =
+    let MergedRead { merged, missing, .. } =
         pipeline.series(&selections, &context.request.labels, PairEnds::Unneeded, &names).await?;
     let slot = context.slot.clone();
     let items = context.compute(move || {
@@ -82,7 +82,7 @@ async fn exemplars(
         series.sort_by(|a, b| a.labels.cmp(&b.labels));
         Ok::<_, ReadError>(series)
     });
-    Ok(Found { items: items.await??, warnings: warnings.into_iter().collect() })
+    Ok(context.found(items.await??, missing))
 }
 
 fn read_series(

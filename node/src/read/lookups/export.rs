@@ -8,12 +8,11 @@ mod totals;
 pub(crate) mod wire;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use query::{Aggregate, Columns, Dictionary, Interner, PairId};
 use storage::Selection;
 
-use crate::read::context::{Found, Notice, QuerySlot, ReadError, Selectors, TimeRange};
+use crate::read::context::{Found, Notice, QuerySlot, ReadError, ReaderKind, Selectors, TimeRange};
 use crate::read::decode::samples::SampleSpec;
 use crate::read::evaluation::{QuerierError, RunningQuery};
 use crate::read::merge::MergedSeries;
@@ -43,6 +42,8 @@ pub struct ExportRequest {
     pub(crate) takes_counters: bool,
     /// Whether it wants more of a window than `aggregate` can stand for.
     pub(crate) mixes_aggregates: bool,
+    /// Whether the reader is another granary cluster.
+    pub(crate) is_for_cluster: bool,
 }
 
 impl ExportRequest {
@@ -58,6 +59,7 @@ impl ExportRequest {
             keeps_deltas: false,
             takes_counters: false,
             mixes_aggregates: false,
+            is_for_cluster: false,
         }
     }
 }
@@ -77,9 +79,9 @@ pub struct Export {
     slot: Arc<QuerySlot>,
     /// Says that some data is downsampled further than the reader asked for.
     pub coarser: Option<String>,
+    /// The slot gets it only if the chunks of a series need such data. A downsampled block is read
+    /// as a whole, even if some of its time still has raw samples.
     coarser_notice: Option<Notice>,
-    /// Whether the chunks of any series have needed such data.
-    needs_coarser: AtomicBool,
 }
 
 #[derive(Clone, Copy)]
@@ -107,6 +109,7 @@ impl RunningQuery<'_> {
     ) -> Result<Found<T>, QuerierError> {
         let ExportRequest { times, aggregate, labels_only, latest_only, .. } = request;
         self.screen_export(&request.selectors, times, labels_only).await?;
+        self.count_reads(&request.selectors);
         let context = &self.pipeline.context;
         let resolution_max_ms = context.request.resolution_max_ms;
         let selectors = request.selectors.iter().filter(|_| times.start_ms <= times.end_ms);
@@ -118,13 +121,14 @@ impl RunningQuery<'_> {
         }));
         let needs_markers = !labels_only && aggregate != Aggregate::Counter;
         let ends = if needs_markers { PairEnds::FromSelected } else { PairEnds::Unneeded };
-        let rules = &context.request.labels;
+        let mut rules = context.request.labels.clone();
+        // At the destination, the history must have the labels that the senders will send there.
+        rules.external_labels.retain(|_, _| context.request.reader != ReaderKind::Export);
         let names = Dictionary::new();
-        let MergedRead { merged, warnings, sample_notices } =
-            self.read(self.pipeline.series(&selections, rules, ends, &names)).await?;
-        // It holds only for the series whose chunks turn out to need that data.
+        let MergedRead { merged, missing, sample_notices } =
+            self.read(self.pipeline.series(&selections, &rules, ends, &names)).await?;
         let coarser = sample_notices.into_iter().find(Notice::is_coarser);
-        let hidden_name = request.hides_tenant.then(|| rules.tenant_label.clone());
+        let hidden_name = request.hides_tenant.then_some(rules.tenant_label);
         let slot = self.slot().clone();
         let written = self.compute(move || {
             let names = std::mem::take(&mut *names.lock());
@@ -139,14 +143,15 @@ impl RunningQuery<'_> {
                 mixes_aggregates: request.mixes_aggregates,
                 slot,
                 coarser: coarser.as_ref().map(Notice::to_string),
-                coarser_notice: coarser,
-                needs_coarser: AtomicBool::new(false),
+                // Another cluster takes what it gets for the raw samples that it has asked for.
+                coarser_notice: coarser
+                    .map(|it| if request.is_for_cluster { Notice::CoarserForCluster } else { it }),
             };
             export.entries = export.sorted_entries();
             write(&export)
         });
-        let items = written.await?.map_err(|error| self.counted(error.into()))?;
-        Ok(Found { items, warnings: warnings.into_iter().collect() })
+        let items = written.await?;
+        Ok(context.found(self.read(async { items }).await?, missing))
     }
 }
 
@@ -160,12 +165,6 @@ impl Export {
     pub fn charge(&self, bytes: usize) -> Result<(), ReadError> {
         self.slot.check()?;
         Ok(self.slot.budget.take(bytes as u64)?)
-    }
-
-    /// `coarser`, if it concerns the chunks so far. A downsampled block is read as a whole, even
-    /// if some of its time still has raw samples.
-    pub(crate) fn coarser_chunks(&self) -> Option<Notice> {
-        self.coarser_notice.clone().filter(|_| self.needs_coarser.load(Ordering::Relaxed))
     }
 
     /// Whether the reader has said that it computes rates.

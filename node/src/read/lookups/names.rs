@@ -30,6 +30,7 @@ impl RunningQuery<'_> {
         times: TimeRange,
         encode: impl FnOnce(Found<LabelSets>) -> Result<T, ReadError> + Send + 'static,
     ) -> Result<T, QuerierError> {
+        self.count_reads(selectors);
         self.read(label_sets(&self.pipeline, selectors, times, encode)).await
     }
 
@@ -39,7 +40,8 @@ impl RunningQuery<'_> {
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, QuerierError> {
-        self.read(label_names(&self.pipeline, selectors, times)).await
+        self.count_reads(selectors);
+        self.read(self.pipeline.strings("", selectors, times)).await
     }
 
     /// The values of a label, for the same series as [`RunningQuery::label_names`].
@@ -49,6 +51,7 @@ impl RunningQuery<'_> {
         selectors: &Selectors,
         times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, QuerierError> {
+        self.count_reads(selectors);
         self.read(label_values(&self.pipeline, name, selectors, times)).await
     }
 
@@ -76,9 +79,9 @@ pub(crate) async fn label_sets<T: Send + 'static>(
     let context = &pipeline.context;
     let mut selections = context.selections(selectors, times);
     selections.iter_mut().for_each(|selection| selection.labels_only = true);
-    let encoded = pipeline.label_sets(&selections, |merged, names, warnings| {
-        let warnings = warnings.into_iter().collect();
-        encode(Found { items: LabelSets::sorted(merged, names), warnings })
+    let context = context.clone();
+    let encoded = pipeline.label_sets(&selections, move |merged, names, missing| {
+        encode(context.found(LabelSets::sorted(merged, names), missing))
     });
     encoded.await
 }
@@ -91,14 +94,6 @@ pub(crate) fn as_labels(
     move |Found { items, warnings }| Ok(Found { items: items.to_labels(&budget)?, warnings })
 }
 
-pub(crate) async fn label_names(
-    pipeline: &Pipeline,
-    selectors: &Selectors,
-    times: TimeRange,
-) -> Result<Found<BTreeSet<String>>, ReadError> {
-    pipeline.strings("", &pipeline.context.selections(selectors, times)).await
-}
-
 pub(crate) async fn label_values(
     pipeline: &Pipeline,
     name: &str,
@@ -108,7 +103,7 @@ pub(crate) async fn label_values(
     if name.is_empty() {
         return Ok(Found::default());
     }
-    pipeline.strings(name, &pipeline.context.selections(selectors, times)).await
+    pipeline.strings(name, selectors, times).await
 }
 
 async fn entries(
@@ -116,7 +111,7 @@ async fn entries(
     family: Option<&str>,
 ) -> Result<Found<Vec<MetadataEntry>>, ReadError> {
     let (items, notices) = read_metadata(&pipeline.context, pipeline.endpoints(), family).await?;
-    Ok(Found { items, warnings: pipeline.context.report(notices).into_iter().collect() })
+    Ok(pipeline.context.found(items, pipeline.context.report(notices)))
 }
 
 pub(crate) async fn families(

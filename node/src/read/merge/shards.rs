@@ -12,7 +12,7 @@ use storage::head::ENCODING_EXEMPLARS;
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
-use super::{Copy, MergedSeries};
+use super::{CopyAt, MergedSeries};
 use crate::read::context::replica_labels::{FIRST_SHARD, shard_of};
 use crate::read::context::{LabelRules, Notice};
 
@@ -114,7 +114,7 @@ impl MergedSeries {
     fn extend_spans<'m>(
         &'m self,
         spans: &mut Vec<ShardSpan<'m>>,
-        copy: Copy,
+        copy: CopyAt,
         server: ShardServer<'m>,
     ) {
         for chunk in self.chunks(copy).filter(|chunk| chunk.encoding != ENCODING_EXEMPLARS) {

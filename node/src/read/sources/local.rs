@@ -18,6 +18,7 @@ use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
 use super::head_pages::page_of;
+use crate::config::NodeConfig;
 use crate::damage::{Cause, JournalDamage};
 use crate::read::context::{
     Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage, MetadataSelection,
@@ -44,6 +45,7 @@ pub struct StorageReplica {
     workers: Workers,
     views: Option<Arc<dyn Views>>,
     why_old: WhyOld,
+    external_labels: BTreeMap<String, String>,
 }
 
 /// Returns a reason if the disk may be an old copy that lacks samples without knowing it.
@@ -72,6 +74,7 @@ impl StorageReplica {
             workers,
             views: None,
             why_old,
+            external_labels: BTreeMap::new(),
         }
     }
 
@@ -83,6 +86,11 @@ impl StorageReplica {
     /// Omits deleted series from head pages. For all other reads, the pipeline hides them.
     pub(crate) fn hiding(self, views: Arc<dyn Views>) -> StorageReplica {
         StorageReplica { views: Some(views), ..self }
+    }
+
+    /// Gives it the labels of [`shown_labels`].
+    pub(crate) fn labeled(self, config: &NodeConfig) -> StorageReplica {
+        StorageReplica { external_labels: shown_labels(config), ..self }
     }
 
     /// Reads the head first, so samples that move to a block meanwhile are found twice, not missed.
@@ -217,7 +225,24 @@ impl StorageReplica {
     }
 }
 
+/// The external labels that results show. Those that tell nodes apart are left out, because every
+/// node must return the same result.
+pub(crate) fn shown_labels(config: &NodeConfig) -> BTreeMap<String, String> {
+    let mut labels = config.external_labels.clone();
+    labels.retain(|name, value| {
+        let is_of_node = name == "receive_replica"
+            || *value == config.node_name
+            || config.query.replica_labels.contains(name);
+        config.query.external_labels && !is_of_node && !value.is_empty()
+    });
+    labels
+}
+
 impl LocalReplica for StorageReplica {
+    fn external_labels(&self) -> BTreeMap<String, String> {
+        self.external_labels.clone()
+    }
+
     fn select(&self, selection: &Selection) -> Result<LocalSeries, StorageError> {
         self.select_within(selection, None)
     }

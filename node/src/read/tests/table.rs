@@ -1,7 +1,7 @@
 //! What each reader gets under each condition, through the real handlers of HTTP and gRPC.
 //!
-//! A new [`ReaderKind`] needs a route and a cell in each row. A new [`Notice`] needs a condition and its
-//! row. Neither compiles until it has them.
+//! A new [`ReaderKind`] needs a route and a cell in each row. A new [`Notice`] needs a condition
+//! and its row. Neither compiles until it has them.
 
 /// Declares an enum, and `ALL` with its variants in their order.
 macro_rules! listed {
@@ -52,38 +52,41 @@ fn row(condition: Condition) -> [Cell; Route::ALL.len()] {
     use Cell::*;
     use Condition::*;
     match condition {
-        //                     PromQL      rules  samples        lookups
-        Healthy =>            [O, O, O, O, O, O,  O, O, O, O, O, O, O, O, O, O, O, O],
-        NodeDown =>           [W, W, F, W, F, F,  F, F, F, W, F, W, W, W, W, W, W, W],
-        Downsampled =>        [I, I, I, I, O, W,  O, O, O, O, O, O, O, O, O, O, O, O],
-        Coarser =>            [I, I, I, I, O, W,  W, O, O, W, O, O, O, O, O, O, O, O],
-        CoarserForCluster =>  [O, O, O, O, O, O,  O, O, O, W, F, O, O, O, O, O, O, O],
-        CoarserAtEndpoint =>  [I, I, I, I, O, W,  W, O, O, O, O, O, O, O, O, O, O, O],
-        NeedsRaw =>           [W, W, W, W, O, W,  O, O, O, O, O, O, W, W, O, O, O, O],
-        ShortRange =>         [W, W, W, W, O, W,  O, O, O, O, O, O, W, W, O, O, O, O],
-        Conflict =>           [W, W, W, W, W, W,  O, O, O, W, O, O, W, W, O, O, O, O],
-        FalseReset =>         [W, W, W, W, W, W,  F, F, O, W, F, O, W, W, O, O, O, O],
-        LostWindows =>        [W, W, W, W, W, W,  F, F, O, W, F, O, W, W, O, O, O, O],
-        OnlyMeans =>          [W, W, W, W, W, W,  F, F, O, W, F, O, W, W, O, O, O, O],
-        NotDeduplicated =>    [W, W, W, W, O, O,  O, O, O, O, O, O, W, W, O, O, O, O],
-        InterleavedSenders => [W, W, W, W, W, W,  O, O, O, O, O, O, W, W, O, O, O, O],
-        ShardsMerged =>       [W, W, W, W, W, W,  W, O, O, W, O, O, O, O, O, O, O, O],
-        Switching =>          [W, W, W, W, O, W,  W, O, O, W, O, O, O, O, O, O, O, O],
-        SplitByLabel =>       [W, W, W, W, W, W,  O, O, O, W, O, O, W, W, O, O, O, O],
-        SplitByTenant =>      [W, W, W, W, O, O,  O, O, O, W, O, O, W, W, O, O, O, O],
-        NotRestored =>        [W, W, W, W, O, W,  W, O, O, W, O, W, W, W, O, O, O, O],
-        Deletion =>           [H, H, H, H, H, H,  H, H, H, H, H, H, H, H, H, H, H, H],
-        Correction =>         [H, H, H, H, H, H,  H, H, H, H, H, H, H, H, H, H, H, H],
+        //                     PromQL       rules   samples          lookups
+        Healthy =>            [O, O, O, O,  O, O,   O, O, O, O, O,   O, O, O, O, O, O, O, O],
+        NodeDown =>           [W, W, F, F,  F, F,   F, F, F, W, F,   W, W, W, W, W, W, W, W],
+        EndpointLeftOut =>    [W, W, W, W,  W, W,   W, O, O, W, W,   W, W, W, W, W, W, W, W],
+        Downsampled =>        [I, I, I, I,  O, W,   O, O, O, O, O,   O, O, O, O, O, O, O, O],
+        Coarser =>            [I, I, I, I,  O, W,   W, O, O, W, O,   O, O, O, O, W, W, W, O],
+        CoarserForCluster =>  [O, O, O, O,  O, O,   O, O, O, W, F,   O, O, O, O, W, W, W, O],
+        CoarserAtEndpoint =>  [I, I, I, I,  O, W,   W, O, O, O, O,   O, O, O, O, O, O, O, O],
+        NeedsRaw =>           [W, W, W, F,  W, W,   O, O, O, O, O,   W, W, W, W, O, O, O, O],
+        ShortRange =>         [W, W, W, F,  W, W,   O, O, O, O, O,   W, W, W, W, O, O, O, O],
+        Conflict =>           [W, W, W, F,  W, W,   W, F, F, W, F,   W, W, W, W, W, W, W, O],
+        FalseReset =>         [W, W, W, F,  W, W,   F, F, F, W, F,   W, W, W, W, W, W, W, O],
+        LostWindows =>        [W, W, W, F,  W, W,   F, F, F, W, F,   W, W, W, W, W, W, W, O],
+        OnlyMeans =>          [W, W, W, F,  W, W,   F, F, F, W, F,   W, W, W, W, W, W, W, O],
+        NotDeduplicated =>    [W, W, W, W,  O, O,   O, O, O, O, O,   W, W, W, W, O, O, O, O],
+        InterleavedSenders => [W, W, W, W,  W, W,   O, O, O, O, O,   W, W, W, W, O, O, O, O],
+        // Only samples show these two.
+        ShardsMerged =>       [W, W, W, F,  W, W,   W, F, F, W, F,   O, O, O, O, O, O, O, O],
+        Switching =>          [W, W, W, F,  O, W,   W, F, O, W, F,   O, O, O, O, O, O, O, O],
+        SplitByLabel =>       [W, W, W, W,  W, W,   O, O, O, W, O,   W, W, W, W, W, W, W, O],
+        SplitByTenant =>      [W, W, W, W,  O, O,   O, O, O, W, O,   W, W, W, W, W, W, W, O],
+        NotRestored =>        [W, W, W, F,  W, W,   W, F, F, W, F,   W, W, W, W, W, W, W, O],
+        Deletion =>           [H, H, H, H,  H, H,   H, H, H, H, H,   H, H, H, H, H, H, H, H],
+        Correction =>         [H, H, H, H,  H, H,   H, H, H, H, H,   H, H, H, H, H, H, H, H],
         // Like those of Prometheus, lookups list a series until its samples are erased.
-        FinalCutoff =>        [H, H, H, H, H, H,  H, H, H, H, H, O, O, O, H, O, O, H],
-        DailyCutoff =>        [H, H, H, H, H, H,  H, H, H, H, H, O, O, O, H, O, O, H],
-        PendingCutoff =>      [H, H, H, H, H, H,  H, H, H, H, H, O, O, O, H, O, O, H],
-        AccessPolicy =>       [H, H, H, H, H, H,  H, H, H, H, H, H, H, H, H, H, H, H],
-        SentTenantLabel =>    [R, R, R, R, O, O,  R, R, R, R, R, R, R, R, R, R, R, R],
-        NamesMetric =>        [C, C, C, C, C, C,  O, C, C, C, C, O, O, O, O, O, O, O],
-        ReturnsMetric =>      [O, O, O, O, O, O,  O, O, O, O, O, O, O, O, O, O, O, O],
-        SelectsEverything =>  [O, O, O, O, O, O,  O, O, O, O, O, O, O, O, O, O, O, O],
-        IgnoresUsage =>       [C, C, C, C, C, C,  O, C, C, C, C, O, O, O, O, O, O, O],
+        FinalCutoff =>        [H, H, H, H,  H, H,   H, H, H, H, H,   O, O, O, H, O, O, H, O],
+        DailyCutoff =>        [H, H, H, H,  H, H,   H, H, H, H, H,   O, O, O, H, O, O, H, O],
+        PendingCutoff =>      [B, B, B, O,  O, O,   O, O, O, B, O,   O, O, O, B, O, O, B, O],
+        AccessPolicy =>       [H, H, H, H,  H, H,   H, H, H, H, H,   H, H, H, H, H, H, H, H],
+        SentTenantLabel =>    [R, R, R, R,  O, O,   O, R, R, R, R,   R, R, R, R, R, R, R, R],
+        NamesMetric =>        [C, C, C, C,  C, C,   O, C, C, C, C,   C, C, C, C, C, C, C, O],
+        // A list of label names returns no metric.
+        ReturnsMetric =>      [C, C, C, C,  C, C,   O, C, C, C, C,   C, O, C, C, O, C, C, O],
+        SelectsEverything =>  [O, O, O, O,  O, O,   O, O, O, O, O,   O, O, O, O, O, O, O, O],
+        IgnoresUsage =>       [O, O, O, O,  O, O,   O, O, O, O, O,   O, O, O, O, O, O, O, O],
     }
 }
 
@@ -91,7 +94,10 @@ fn row(condition: Condition) -> [Cell; Route::ALL.len()] {
 fn route_of(reader: ReaderKind) -> Route {
     match reader {
         ReaderKind::Query => Route::Instant,
-        ReaderKind::StrictQuery => Route::Strict,
+        ReaderKind::Unattended => Route::GrafanaRule,
+        ReaderKind::Export => Route::Export,
+        ReaderKind::Federation => Route::Federation,
+        ReaderKind::Maintenance => Route::Preview,
         ReaderKind::Rule => Route::Rule,
         ReaderKind::Backfill => Route::Backfill,
         ReaderKind::RemoteRead => Route::RemoteRead,
@@ -104,7 +110,7 @@ fn condition_of(notice: &Notice) -> Condition {
     match notice {
         // Both take effect through `accept_missing`.
         Notice::Incomplete(_) | Notice::AlternatingEndpoint { .. } => Condition::NodeDown,
-        Notice::EndpointLeftOut { .. } => Condition::Healthy,
+        Notice::EndpointLeftOut { .. } => Condition::EndpointLeftOut,
         Notice::Downsampled => Condition::Downsampled,
         Notice::Coarser { .. } => Condition::Coarser,
         Notice::CoarserForCluster => Condition::CoarserForCluster,
@@ -122,11 +128,12 @@ fn condition_of(notice: &Notice) -> Condition {
         Notice::SplitByLabel { .. } => Condition::SplitByLabel,
         Notice::SplitByTenant { .. } => Condition::SplitByTenant,
         Notice::NotRestored { .. } => Condition::NotRestored,
+        Notice::PendingCutoff { .. } => Condition::PendingCutoff,
     }
 }
 
-async fn observe(condition: Condition, route: Route) -> Cell {
-    let node = condition.node();
+async fn observe(condition: Condition, route: Route, is_split: bool) -> Cell {
+    let node = condition.node(is_split);
     let Ok(Received { data, has_warning, has_info }) = route.read(&node).await else {
         return Cell::F;
     };
@@ -148,11 +155,13 @@ async fn observe(condition: Condition, route: Route) -> Cell {
 async fn each_reader_gets_what_its_cell_says() {
     tokio::time::pause();
     let mut wrong = Vec::new();
-    for &condition in Condition::ALL {
+    for (&condition, is_split) in Condition::ALL.iter().flat_map(|it| [(it, false), (it, true)]) {
         for (&route, expected) in Route::ALL.iter().zip(row(condition)) {
-            let found = observe(condition, route).await;
+            let found = observe(condition, route, is_split).await;
             if found != expected {
-                wrong.push(format!("{condition:?} on {route:?}: {found:?}, not {expected:?}"));
+                wrong.push(format!(
+                    "{condition:?} on {route:?}, split {is_split}: {found:?}, not {expected:?}"
+                ));
             }
         }
     }

@@ -263,7 +263,7 @@ impl Evaluation<'_> {
             evaluated => evaluated.map_err(|error| Refusal::of_read(error, &slot))??,
         };
         let noted = slot.notices();
-        let fatal = noted.with(notices::NoticeEffect::Fail, notices::ReaderKind::Backfill).next();
+        let fatal = noted.with(notices::NoticeEffect::Warn, notices::ReaderKind::Backfill).next();
         let Some(fatal) = fatal.filter(|_| !self.part.allows_missing) else { return Ok(series) };
         let what = match fatal.is_coarser() {
             true => format!("reads downsampled data after {}", date(start_ms)),

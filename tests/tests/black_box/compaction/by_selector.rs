@@ -1,5 +1,7 @@
 //! Retention rules hide old samples of some series at once, and erase them after the delete delay.
 
+mod readers;
+
 use std::fs;
 
 use super::*;

@@ -15,9 +15,9 @@ use crate::backfill::HOUR_MS;
 use crate::http::guard::caller_of;
 use crate::http::query_api::params::{invalid, parse_filters};
 use crate::http::query_api::reply::{ApiError, found};
-use crate::read::EndpointReach;
 use crate::read::names::Selectors;
 use crate::read::sources::TimeRange;
+use crate::read::{EndpointReach, ReaderKind};
 use crate::read::{RunningQuery, Staged, TenantScope};
 
 const LIST_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -162,6 +162,7 @@ impl Call<'_> {
         let querier = &self.api.querier;
         let mut options = querier.options(TenantScope::Only([tenant.clone()].into()));
         options.partial_response = false;
+        options.reader = ReaderKind::Maintenance;
         options.reach = EndpointReach::Nowhere;
         options.omits_tenant_label = querier.omits_tenant_label;
         options.staged = staged;

@@ -4,8 +4,8 @@
 use actix_web::http::header::HeaderValue;
 use serde::{Deserialize, Serialize};
 
-use crate::read::Notice;
 use crate::read::export::ExportRequest;
+use crate::read::notices::{Notice, NoticeEffect, Notices, ReaderKind};
 
 /// Each value is a JSON array of a [`Caveat`] and a text. Without caveats, one value is empty.
 pub(crate) const CAVEATS_HEADER: &str = "x-granary-caveats";
@@ -30,15 +30,15 @@ pub(super) fn joined(all: Vec<ExportRequest>) -> Option<ExportRequest> {
     Some(joined)
 }
 
-pub(super) fn caveats<'n>(notices: impl Iterator<Item = &'n Notice>) -> Vec<HeaderValue> {
+pub(super) fn caveats(notices: &Notices) -> Vec<HeaderValue> {
     let mut values = Vec::new();
-    for notice in notices {
+    let missing = notices.iter().filter(|notice| notice.is_missing_data());
+    for notice in missing.chain(notices.with(NoticeEffect::Warn, ReaderKind::Export)) {
         let caveat = match notice {
             Notice::ShardsMerged { .. } => Caveat::ShardsMerged,
             Notice::NotRestored { .. } => Caveat::NotRestored,
             _ if notice.is_coarser() => Caveat::Downsampled,
-            _ if notice.is_missing_data() || *notice == Notice::Switching => Caveat::Incomplete,
-            _ => continue,
+            _ => Caveat::Incomplete,
         };
         let text = notice.to_string();
         let plain = text.chars().map(|it| if it.is_ascii_graphic() { it } else { ' ' });

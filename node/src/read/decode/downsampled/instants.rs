@@ -11,9 +11,7 @@ use query::Columns;
 use super::DecodedCopy;
 use super::windows::{ShareExtent, WindowShare};
 use crate::read::context::TimeRange;
-
-/// Prometheus' default lookback: a series without a sample for longer has a gap in any graph.
-const LOOKBACK_MS: i64 = 300_000;
+use crate::read::decode::ha_pairs::LOOKBACK_MS;
 
 /// Downsampled values without a gap.
 struct WindowRun {

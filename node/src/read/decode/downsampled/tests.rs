@@ -9,6 +9,7 @@ use storage::Chunk;
 
 use super::counters::increase;
 use super::*;
+use crate::read::decode::samples::read_replicas;
 
 const FIVE_MINUTES_MS: i64 = 300_000;
 const HOUR_MS: i64 = 3_600_000;
@@ -338,8 +339,7 @@ proptest::proptest! {
         let wanted = SampleSpec { times, aggregate, resolution_max_ms: resolution_ms };
         let mut found = Columns::default();
         let slot = QuerySlot::default();
-        crate::read::decode::samples::read_replicas(&replicas, &wanted, ReadPurpose::Instant, &slot, &mut found)
-            .unwrap();
+        read_replicas(&replicas, &wanted, ReadPurpose::Instant, &slot, &mut found).unwrap();
         let mut windows = Vec::from_iter(found.timestamps.iter().map(|ms| ms / resolution_ms));
         windows.dedup();
         proptest::prop_assert!(windows.into_iter().eq(0..end_ms / resolution_ms));

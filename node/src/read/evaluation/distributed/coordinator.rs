@@ -208,7 +208,7 @@ impl Coordinator<'_> {
     fn stored(&self, selection: &Selection, until_ms: i64) -> Option<TimeRange> {
         let until_ms = if selection.start_ms < until_ms { until_ms } else { i64::MIN };
         let share = BucketShare { from_ms: i64::MIN, until_ms };
-        self.space.context().sources.bucket_times(selection, share)
+        self.space.context().sources.times_in_bucket(selection, share)
     }
 
     fn query_nodes(&self) -> Vec<NodeId> {

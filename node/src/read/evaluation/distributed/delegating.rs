@@ -135,6 +135,7 @@ impl Coordinator<'_> {
                 TenantScope::All => None,
                 TenantScope::Only(tenants) => Some(tenants.clone()),
             },
+            reader: request.reader,
             labels: request.labels.clone(),
             resolution_max_ms: request.resolution_max_ms,
             list: sources.list_version(),
@@ -144,15 +145,17 @@ impl Coordinator<'_> {
             fetched_bytes_max: settings.fetched_bytes_max,
             splitting: settings.splitting,
             has_stats: slot.costs().is_some(),
+            collects_returned: slot.collects_returned(),
             rule: settings.rule.clone(),
             missed: slot.missed(),
         }
     }
 
     async fn accept(&self, report: PartReport) -> Result<(), Stopped> {
-        let PartReport { fetched_bytes, evidence, notices, costs } = report;
+        let PartReport { fetched_bytes, evidence, notices, returned, costs } = report;
         let slot = self.space.slot();
         slot.note(notices.iter().cloned());
+        slot.add_returned(returned);
         if let Some(all) = slot.costs() {
             all.lock().add(costs);
         }

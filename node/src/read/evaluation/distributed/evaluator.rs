@@ -166,10 +166,12 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
     let slot = timeout(SLOT_WAIT_MAX, evaluator.slot(task, &scope)).await;
     let slot = slot.map_err(|_| Status::resource_exhausted("it has no free slot"))?;
     slot.note_missed(task.missed.iter().copied());
+    slot.collect_returned_if(task.collects_returned);
     if task.has_stats {
         slot.count_costs();
     }
     let mut request = ReaderRequest::new(scope, std::mem::take(&mut task.labels), &sources);
+    request.reader = task.reader;
     request.resolution_max_ms = task.resolution_max_ms;
     if request.cutoffs_hash() != task.cutoffs {
         return Err(Status::aborted("its retention rules have other cutoffs"));
@@ -197,6 +199,7 @@ fn report_of(space: &QuerySpace) -> PartReport {
         fetched_bytes: totals.fetched_bytes,
         evidence: std::mem::take(&mut totals.evidence),
         notices: slot.take_notices(),
+        returned: slot.take_returned(),
         costs: costs.unwrap_or_default(),
     }
 }

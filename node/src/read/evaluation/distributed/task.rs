@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::read::context::costs::Costs;
 use crate::read::context::notices::Notices;
 use crate::read::context::shards::{ShardShare, Sharded};
-use crate::read::context::{LabelRules, ReadError};
+use crate::read::context::{LabelRules, ReadError, ReaderKind, ReturnedMetrics};
 use crate::read::evaluation::late::{Evidence, RuleRead};
 use crate::read::evaluation::workspace::QuerySpace;
 
@@ -25,6 +25,7 @@ pub(super) struct Task {
     pub cluster_seed: u64,
     /// `None` for all tenants.
     pub tenants: Option<BTreeSet<TenantName>>,
+    pub reader: ReaderKind,
     pub labels: LabelRules,
     pub resolution_max_ms: i64,
     /// The version of the coordinator's list of the bucket; `None` if it reads no bucket.
@@ -36,6 +37,7 @@ pub(super) struct Task {
     pub fetched_bytes_max: u64,
     pub splitting: Splitting,
     pub has_stats: bool,
+    pub collects_returned: bool,
     pub rule: Option<RuleRead>,
     /// Nodes that have failed or were too slow.
     pub missed: BTreeSet<NodeId>,
@@ -46,6 +48,7 @@ pub(super) struct PartReport {
     pub fetched_bytes: u64,
     pub evidence: Evidence,
     pub notices: Notices,
+    pub returned: ReturnedMetrics,
     pub costs: Costs,
 }
 

@@ -14,9 +14,9 @@ use crate::read::context::label_rules::EXPORTED;
 use crate::read::fakes;
 use crate::read::fakes::FakeReplica;
 use crate::read::fetch::fakes::{FakeStage, context_with, labels_in, selection};
-use crate::read::lookups::names::{as_labels, label_names, label_sets, label_values};
+use crate::read::lookups::names::{as_labels, label_sets, label_values};
 use crate::read::select::Pipeline;
-use crate::read::sources::labeled::LabeledReplica;
+use crate::read::sources::local::shown_labels;
 use crate::scope::TenantScope;
 use crate::tenants::label_policy::{Allowed, LabelPolicy};
 
@@ -40,7 +40,6 @@ fn fanout(series: &[Pairs]) -> Fanout {
     for (number, pairs) in series.iter().enumerate() {
         replicas[number % 2].1.add("a", &Vec::from_iter(pairs.clone()), &[(1, 1.0)]);
     }
-    let mut sources = fakes::sources(2, 1, replicas);
     let mut config = NodeConfig { node_name: "node-1".to_owned(), ..NodeConfig::default() };
     config.query.replica_labels = vec!["replica".to_owned()];
     let labels = [
@@ -51,8 +50,9 @@ fn fanout(series: &[Pairs]) -> Fanout {
         ("receive_replica", "0"),
     ];
     config.external_labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-    sources.local = Arc::new(LabeledReplica::new(sources.local, &config));
-    fakes::fanout(sources, 1 << 30)
+    config.query.external_labels = true;
+    replicas[0].1.external_labels = shown_labels(&config);
+    fakes::fanout(fakes::sources(2, 1, replicas), 1 << 30)
 }
 
 fn shown(mut pairs: Pairs) -> Labels {
@@ -119,7 +119,7 @@ async fn assert_finds(pipeline: &Pipeline, matchers: Vec<Matcher>, expected: BTr
             .items;
     assert_eq!(sets, Vec::from_iter(expected.clone()));
     let names = expected.iter().flatten().map(|(name, _)| name.to_owned()).collect();
-    assert_eq!(label_names(pipeline, &selectors, TimeRange::ALWAYS).await.unwrap().items, names);
+    assert_eq!(pipeline.strings("", &selectors, TimeRange::ALWAYS).await.unwrap().items, names);
     for name in NAMES {
         let values = expected.iter().filter_map(|labels| labels.get(name)).map(str::to_owned);
         let found = label_values(pipeline, name, &selectors, TimeRange::ALWAYS).await.unwrap();

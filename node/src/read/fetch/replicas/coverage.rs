@@ -237,7 +237,8 @@ mod tests {
             rings in vec(ring(), 1..4), down in 10..40u64, reads_bucket: bool,
         ) {
             let (view, domains) = view(11, rings);
-            let coverage = ReadCoverage { view: &view, domains: &domains, times: TIMES, reads_bucket };
+            let coverage =
+                ReadCoverage { view: &view, domains: &domains, times: TIMES, reads_bucket };
             let outcome = |skipped: &BTreeSet<NodeId>| {
                 let asked = view.remote_replicas().into_iter().chain([view.own]);
                 let asked = asked.filter(|node| !skipped.contains(node));

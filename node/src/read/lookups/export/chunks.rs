@@ -1,8 +1,6 @@
 //! The samples of an exported series as chunks that do not overlap. Stored chunks are copied where
 //! that is possible, and the others are decoded and written anew.
 
-use std::sync::atomic::Ordering;
-
 use bytes::Bytes;
 use query::{Aggregate, Columns};
 use storage::chunk::{
@@ -34,7 +32,7 @@ impl ExportedSeries<'_> {
     /// The chunks in order of time. Downsampled data that the reader does not take as it is stored
     /// becomes raw chunks with one sample for each window.
     pub fn chunks(self, form: ChunkForm<'_>) -> Result<Vec<Chunk>, ReadError> {
-        let Export { wanted, needs_coarser, .. } = self.export;
+        let Export { wanted, coarser_notice, slot, .. } = self.export;
         let replicas = self.export.merged.replicas(self.entry.index);
         if let ([only], false) = (replicas.as_slice(), self.entry.is_delta)
             && !self.export.merged.is_changing(self.entry.index)
@@ -45,7 +43,7 @@ impl ExportedSeries<'_> {
                 self.find_notices()?;
             }
             let is_coarser = has_coarser_from(wanted.times.start_ms, &replicas, wanted);
-            needs_coarser.fetch_or(is_coarser, Ordering::Relaxed);
+            slot.note(coarser_notice.clone().filter(|_| is_coarser));
             return Ok(chunks);
         }
         let mut samples = Columns::default();
@@ -56,9 +54,12 @@ impl ExportedSeries<'_> {
         let rest_ms = due_ms.unwrap_or(wanted.times.start_ms);
         let is_coarser =
             coarsest_ms > wanted.resolution_max_ms || has_coarser_from(rest_ms, &replicas, wanted);
-        needs_coarser.fetch_or(is_coarser, Ordering::Relaxed);
-        let has_only_means = self.export.mixes_aggregates && coarsest_ms > 0;
-        self.export.slot.note(has_only_means.then_some(Notice::OnlyMeans));
+        let coarser = coarser_notice.clone().filter(|_| is_coarser);
+        // The notice for another cluster mentions the means too.
+        let has_only_means = self.export.mixes_aggregates
+            && coarsest_ms > 0
+            && coarser != Some(Notice::CoarserForCluster);
+        slot.note(coarser.into_iter().chain(has_only_means.then_some(Notice::OnlyMeans)));
         Ok(encode(&samples))
     }
 

@@ -178,7 +178,8 @@ fn a_stored_chunk_that_has_lost_windows_gets_its_notice_with_any_aggregate() {
             let chunks = export.series().next().unwrap().chunks(ChunkForm::Stored(&|_| true))?;
             Ok((chunks[0].encoding, export.slot.take_notices()))
         });
-        let expected = (ENCODING_AGGREGATES, [Notice::LostWindows].into_iter().collect());
+        let coarser = Notice::Coarser { found_ms: 300_000, allowed_ms: 0 };
+        let expected = (ENCODING_AGGREGATES, [coarser, Notice::LostWindows].into_iter().collect());
         assert_eq!(found.unwrap(), expected, "{aggregate:?}");
     }
 }
@@ -219,9 +220,9 @@ fn coarser_data_is_reported_only_where_no_raw_samples_replace_it() {
             assert!(export.coarser.is_some());
             assert_eq!(export.series().count(), 1);
             export.series().next().unwrap().chunks(ChunkForm::Stored(&|_| true))?;
-            Ok(export.coarser_chunks())
+            Ok(export.slot.notices().iter().any(Notice::is_coarser))
         });
-        assert_eq!(note.unwrap().is_some(), is_reported, "{minutes:?}");
+        assert_eq!(note.unwrap(), is_reported, "{minutes:?}");
     }
 }
 

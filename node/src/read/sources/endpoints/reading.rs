@@ -248,7 +248,8 @@ impl StoresRead<'_> {
                 || self.reachable.reach == EndpointReach::NoQueriers && it.is_querier()
                 || matches!(self.wanted, WantedData::Metadata(_)) && !it.has_metadata
         });
-        let is_of_tenant = matches!(self.wanted, WantedData::Texts(name) if name == self.context.request.labels.tenant_label);
+        let tenant_label = &self.context.request.labels.tenant_label;
+        let is_of_tenant = matches!(self.wanted, WantedData::Texts(name) if name == tenant_label);
         let has_no_such_label = is_of_tenant && store.has_labeled_tenants();
         !is_skipped && !has_no_such_label && !store.selectors_for(self.selection).is_empty()
     }

@@ -353,7 +353,13 @@ proptest! {
     fn no_changed_message_panics_or_gives_an_unreadable_chunk(
         changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
         content in prop::sample::select(
-            vec![SAMPLES, SAMPLES, MessageKind::Exemplars, MessageKind::Texts, MessageKind::Metadata]
+            vec![
+                SAMPLES,
+                SAMPLES,
+                MessageKind::Exemplars,
+                MessageKind::Texts,
+                MessageKind::Metadata,
+            ]
         ),
     ) {
         let mut bytes = message(&[("job", "a"), ("tenant_id", "b")], vec![chunk(&[1, 20, 300])]);

@@ -1,7 +1,7 @@
 //! The rows of the table: a node in each condition.
 //!
-//! Tenant `a` has two series. Conditions affect `m_early`, whose sample is a minute before midnight.
-//! They leave `m_late` alone, whose sample is a minute after it.
+//! Tenant `a` has two series. Conditions affect `m_early`, whose sample is a minute before
+//! midnight. They leave `m_late` alone, whose sample is a minute after it.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,6 +37,8 @@ listed! {
     Condition {
         Healthy,
         NodeDown,
+        /// It arises only in lookups of metadata, and in previews.
+        EndpointLeftOut,
         Downsampled,
         Coarser,
         CoarserForCluster,
@@ -100,6 +102,9 @@ impl Condition {
     pub(super) fn injected(self) -> Option<Notice> {
         let label = "l".to_owned();
         Some(match self {
+            Condition::EndpointLeftOut => {
+                Notice::EndpointLeftOut { address: label.clone(), why: label }
+            }
             Condition::Downsampled => Notice::Downsampled,
             Condition::Coarser => Notice::Coarser { found_ms: 300_000, allowed_ms: 0 },
             Condition::CoarserForCluster => Notice::CoarserForCluster,
@@ -123,7 +128,8 @@ impl Condition {
         matches!(self, NamesMetric | ReturnsMetric | SelectsEverything | IgnoresUsage)
     }
 
-    pub(super) fn node(self) -> TableNode {
+    /// With `is_split`, the engine divides even a small query into pieces.
+    pub(super) fn node(self, is_split: bool) -> TableNode {
         let selector = match self {
             Condition::ReturnsMetric => r#"{job="x"}"#,
             Condition::SelectsEverything => r#"{__name__=~".+"}"#,
@@ -131,8 +137,9 @@ impl Condition {
             _ => r#"{__name__=~"m_early|m_late"}"#,
         };
         let allowed = Allowed { tenants: TenantScope::All, matchers: vec![is("late", "1")] };
+        let querier = Querier::new(self.parts());
         TableNode {
-            querier: Arc::new(Querier::new(self.parts())),
+            querier: Arc::new(if is_split { querier.splitting_all() } else { querier }),
             selector,
             label: (self == Condition::SentTenantLabel).then_some("exported_tenant_id"),
             policy: (self == Condition::AccessPolicy).then(|| LabelPolicy::of([allowed])),

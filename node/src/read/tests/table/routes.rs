@@ -19,7 +19,8 @@ use crate::http::query_api::remote_read::CAVEATS_HEADER;
 use crate::http::query_api::{QueryApi, configure};
 use crate::read::context::notices::{NoticeEffect, ReaderKind};
 use crate::read::context::scope::op_number;
-use crate::read::evaluation::QueryOptions;
+use crate::read::context::{Found, TimeRange};
+use crate::read::evaluation::RunningQuery;
 use crate::read::evaluation::rule_queries::RuleBatch;
 use crate::read::selectors_of;
 use crate::server::access::Access;
@@ -52,6 +53,8 @@ listed! {
         StoreLabelNames,
         StoreLabelValues,
         StoreExemplars,
+        /// That of a deletion.
+        Preview,
     }
 }
 
@@ -68,14 +71,15 @@ type Outcome = Result<Received, String>;
 impl Route {
     pub(super) fn reader(self) -> ReaderKind {
         match self {
-            Route::Instant | Route::Range | Route::GrafanaRule | Route::Exemplars => {
-                ReaderKind::Query
-            }
+            Route::Instant | Route::Range | Route::Strict | Route::Exemplars => ReaderKind::Query,
             Route::Series | Route::LabelNames | Route::LabelValues => ReaderKind::Query,
-            Route::Strict => ReaderKind::StrictQuery,
+            Route::GrafanaRule => ReaderKind::Unattended,
             Route::Rule => ReaderKind::Rule,
             Route::Backfill => ReaderKind::Backfill,
-            Route::Export | Route::RemoteRead | Route::Federation => ReaderKind::RemoteRead,
+            Route::Export => ReaderKind::Export,
+            Route::RemoteRead => ReaderKind::RemoteRead,
+            Route::Federation => ReaderKind::Federation,
+            Route::Preview => ReaderKind::Maintenance,
             Route::StoreSeries | Route::StoreExemplars => ReaderKind::StoreApi,
             Route::StoreLabelNames | Route::StoreLabelValues => ReaderKind::StoreApi,
             Route::StrictStoreSeries => ReaderKind::StrictStoreApi,
@@ -107,6 +111,7 @@ impl Route {
             Route::LabelValues | Route::StoreLabelValues => return self.values(node).await,
             Route::Exemplars => get(&format!("/api/v1/query_exemplars?query={selector}")),
             Route::StoreLabelNames => return store_label_names(node).await,
+            Route::Preview => return preview(node).await,
             Route::StoreExemplars => return store_exemplars(node).await,
         };
         send(node, request).await
@@ -191,10 +196,21 @@ async fn send(node: &TableNode, request: TestRequest) -> Outcome {
     }
 }
 
-/// Those of the ruler's first attempt, which accepts no partial response.
-fn rule_options(node: &TableNode) -> QueryOptions {
-    let options = node.querier.options(TableNode::scope());
-    QueryOptions { partial_response: false, policy: node.policy.clone(), ..options }
+/// The ruler's first attempt accepts no partial response.
+async fn admit(node: &TableNode, reader: ReaderKind) -> RunningQuery<'_> {
+    let mut options = node.querier.options(TableNode::scope());
+    options.reader = reader;
+    options.partial_response = reader == ReaderKind::Maintenance;
+    options.policy = node.policy.clone();
+    node.querier.admit(options).await.unwrap()
+}
+
+async fn preview(node: &TableNode) -> Outcome {
+    let running = admit(node, ReaderKind::Maintenance).await;
+    let found = running.label_sets(&selectors_of(node.selector).unwrap(), TimeRange::ALWAYS).await;
+    let Found { items, warnings } = found.map_err(|error| error.to_string())?;
+    let data = items.iter().map(ToString::to_string).collect();
+    Ok(Received { data, has_warning: !warnings.is_empty(), has_info: false })
 }
 
 fn labels_of(result: &QueryResult) -> String {
@@ -212,7 +228,7 @@ async fn rule(node: &TableNode) -> Outcome {
         parsed: Arc::default(),
         encode: |result, _| labels_of(&result),
     };
-    let running = node.querier.admit(rule_options(node)).await.unwrap();
+    let running = admit(node, ReaderKind::Rule).await;
     let reply = running.evaluate_batch(batch).await.remove(0);
     let (data, _) = reply.found.map_err(|error| error.to_string())?;
     Ok(Received { data, has_warning: reply.notice.is_some(), has_info: false })
@@ -220,13 +236,13 @@ async fn rule(node: &TableNode) -> Outcome {
 
 /// A warning stops the command, unless it has `--allow-missing-data`.
 async fn backfill(node: &TableNode) -> Outcome {
-    let running = node.querier.admit(rule_options(node)).await.unwrap();
+    let running = admit(node, ReaderKind::Backfill).await;
     let slot = running.slot().clone();
     let times = QueryTimes::Range { start_ms: NOW_MS, end_ms: NOW_MS, step_ms: 1 };
     let evaluated = running.evaluate_as_rule(node.selector.to_owned(), times, |it| labels_of(&it));
     let data = evaluated.await.map_err(|error| error.to_string())?;
     let has_warning =
-        slot.notices().with(NoticeEffect::Fail, ReaderKind::Backfill).next().is_some();
+        slot.notices().with(NoticeEffect::Warn, ReaderKind::Backfill).next().is_some();
     Ok(Received { data, has_warning, has_info: false })
 }
 

@@ -201,7 +201,8 @@ proptest::proptest! {
         });
         let stored = Vec::from_iter(stored);
         let times = TimeRange { start_ms: 0, end_ms: 11 * HOUR_MS };
-        let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+        let wanted =
+            SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
         let (found, is_warned) = read_servers(&[&stored], wanted, ReadPurpose::Range);
         let error = increases(&samples_of(&found)) - increases(&counter_with(&resets, all));
         proptest::prop_assert!(is_warned || error.abs() <= 5.0, "off by {error}");
@@ -223,7 +224,8 @@ proptest::proptest! {
         let mut servers = [[(resolution_ms, chunks.collect())], [copy(&all, resolution_ms)]];
         servers.rotate_left(down);
         let times = TimeRange { start_ms: 0, end_ms: 8 * HOUR_MS };
-        let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+        let wanted =
+            SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
         let (found, _) = read_servers(&[&servers[0], &servers[1]], wanted, ReadPurpose::Rate);
         let error = increases(&samples_of(&found)) - increases(&all);
         proptest::prop_assert!(error.abs() <= 1.0, "off by {error}");
@@ -244,8 +246,10 @@ proptest::proptest! {
         });
         servers.rotate_left(first);
         let times = TimeRange { start_ms: start * MINUTE_MS, end_ms: 8 * HOUR_MS };
-        let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
-        let found = samples_of(&read_servers(&[&servers[0], &servers[1]], wanted, ReadPurpose::Rate).0);
+        let wanted =
+            SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: HOUR_MS };
+        let (found, _) = read_servers(&[&servers[0], &servers[1]], wanted, ReadPurpose::Rate);
+        let found = samples_of(&found);
         for [(from_ms, from), (to_ms, to)] in found.array_windows() {
             let error = to - from - (to_ms / MINUTE_MS - from_ms / MINUTE_MS) as f64;
             proptest::prop_assert!(error.abs() <= 2.0, "off by {error} at {to_ms}");
@@ -265,7 +269,8 @@ proptest::proptest! {
         });
         let times = TimeRange { start_ms: 0, end_ms: 11 * HOUR_MS };
         let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms };
-        let (found, is_warned) = read_servers(&[&Vec::from_iter(copies)], wanted, ReadPurpose::Range);
+        let (found, is_warned) =
+            read_servers(&[&Vec::from_iter(copies)], wanted, ReadPurpose::Range);
         let increase = increases(&counter_with(&resets, 0..630));
         proptest::prop_assert_eq!((increases(&samples_of(&found)), is_warned), (increase, false));
     }
