@@ -137,7 +137,8 @@ fn trim_windows(
         let [count, min] = [slice(parts.count)?, slice(parts.min)?];
         let first = FirstWindow { start_ms: side[0].0, count: &count, min: &min, max: &max };
         let estimate = if is_first { None } else { first.estimate(&parts, &counter) };
-        close_counter(&mut counter, &max, [is_first, is_last]);
+        let (estimate, above_max) = estimate.unzip();
+        close_counter(&mut counter, &max, above_max.unwrap_or(0.0), [is_first, is_last]);
         match (estimate, counter.first_mut()) {
             (Some(first @ (_, Value::Float(_))), Some(old)) => *old = first,
             (estimate, _) => drop(counter.splice(..0, estimate)),
@@ -162,8 +163,13 @@ struct FirstWindow<'w> {
 impl FirstWindow<'_> {
     /// The first raw sample of the counter, as a series that begins in this window would have it.
     /// Without it, a rate would lack the window's increase. Its time is the earliest possible one,
-    /// so that a later deletion cannot miss the window.
-    fn estimate(&self, all: &Aggregates<'_>, counter: &[(i64, Value)]) -> Option<(i64, Value)> {
+    /// so that a later deletion cannot miss the window. Also returns how far a reset lifts the
+    /// counter above the window's maximum.
+    fn estimate(
+        &self,
+        all: &Aggregates<'_>,
+        counter: &[(i64, Value)],
+    ) -> Option<((i64, Value), f64)> {
         let (&(end_ms, Value::Float(count)), (_, last)) =
             self.count.first().zip(counter.first())?
         else {
@@ -171,15 +177,22 @@ impl FirstWindow<'_> {
         };
         let earlier = samples_of(all.counter?).ok()?;
         let (_, before) = earlier.iter().rfind(|(time_ms, _)| *time_ms < end_ms)?;
-        let value = match (before, last, self.min.first().zip(self.max.first())) {
+        let (value, above_max) = match (before, last, self.min.first().zip(self.max.first())) {
             _ if count <= 1.0 || self.start_ms >= end_ms => return None,
             (
                 Value::Float(before),
                 Value::Float(last),
                 Some(((_, Value::Float(min)), (_, Value::Float(max)))),
             ) => {
-                // After a reset within the window, the extremes would overstate its increase.
-                Value::Float(Some(max - (max - min).min(last - before)).filter(|it| it <= max)?)
+                let increase = Some(last - before).filter(|it| *it >= 0.0 && min <= max)?;
+                // After a reset within the window, the minimum is not its first value. Beginning
+                // below the samples before the deleted range would add a second reset.
+                let risen = before + (max - min);
+                if proto::leveled(risen, *last) < risen {
+                    (Value::Float(*max), increase)
+                } else {
+                    (Value::Float(*min), 0.0)
+                }
             }
             // Thanos stores no first raw sample of a histogram. Readers know its chunks by that.
             (Value::Histogram(before), Value::Histogram(last), _)
@@ -192,18 +205,23 @@ impl FirstWindow<'_> {
                 let mut first = FloatHistogram::clone(last);
                 first.subtract(&increase).ok()?;
                 first.counter_reset_hint = last.counter_reset_hint;
-                Value::Histogram(first.into())
+                (Value::Histogram(first.into()), 0.0)
             }
             _ => return None,
         };
-        Some((self.start_ms, value))
+        Some(((self.start_ms, value), above_max))
     }
 }
 
 /// A counter of floats begins and ends with a raw value, and includes all resets in between. This
 /// gives it raw values at its new ends, so that a reset in deleted windows no longer counts. The
 /// maximum of a window stands for its last raw value.
-fn close_counter(counter: &mut Vec<(i64, Value)>, max: &[(i64, Value)], has_ends: [bool; 2]) {
+fn close_counter(
+    counter: &mut Vec<(i64, Value)>,
+    max: &[(i64, Value)],
+    above_max: f64,
+    has_ends: [bool; 2],
+) {
     let Some(&(first_ms, Value::Float(first))) = counter.first() else { return };
     let [has_first, has_last] = has_ends;
     let raw_last = if has_last { counter.pop() } else { max.last().or(counter.last()).cloned() };
@@ -211,7 +229,7 @@ fn close_counter(counter: &mut Vec<(i64, Value)>, max: &[(i64, Value)], has_ends
         let raw_first = if let Some((_, Value::Float(raw))) = max.first() { *raw } else { first };
         for (_, value) in counter.iter_mut() {
             if let Value::Float(value) = value {
-                *value = raw_first + (*value - first);
+                *value = raw_first + above_max + (*value - first);
             }
         }
         counter.insert(0, (first_ms, Value::Float(raw_first)));

@@ -121,3 +121,26 @@ fn a_reset_just_after_a_cutoff_adds_no_increase() {
     // It also has the step into the first window.
     assert_eq!(found, expected + 1.0);
 }
+
+#[test]
+fn a_reset_just_after_a_deleted_range_counts_once() {
+    for reset_ms in 40..60 {
+        let value =
+            |ms: i64| if ms < reset_ms { 1e6 + ms as f64 } else { 100.0 * (ms - reset_ms) as f64 };
+        let mut writer = ChunkWriter::default();
+        (0..100).for_each(|ms| writer.push(ms, &Value::Float(value(ms))));
+        let chunks = downsample(&writer.finish(), RESOLUTION_MS).unwrap();
+        let trimmed = trim(chunks, &times(&[(30, 9)]), RESOLUTION_MS).unwrap();
+        let mut found = 0.0;
+        let mut last = (0, value(0));
+        for (time_ms, value) in aggregate(&trimmed, 4) {
+            // A chunk ends with a raw value, under the time of its last window.
+            if time_ms > last.0 {
+                found += if value < last.1 { value } else { value - last.1 };
+            }
+            last = (time_ms, value);
+        }
+        let expected = (reset_ms - 1) as f64 + value(99);
+        assert!((found - expected).abs() <= RESOLUTION_MS as f64, "{reset_ms}: {found}");
+    }
+}
