@@ -320,7 +320,12 @@ impl DecodedCopy {
             |of: &DecodedCopy| gap.map(|ms| of.count_in(ms.div_euclid(window_ms), window_ms));
         // Thanos' chunks span the gaps in their raw samples. Equal counts suggest the same samples.
         let is_made_of_it = other.resolution_ms == 0 && counts(self) == counts(other);
-        self.has_sample_between(gap) || self.runs_between(gap) && !is_made_of_it
+        if is_made_of_it {
+            // A trimmed chunk ends and begins with its windows, and not with its raw samples.
+            let [from_ms, to_ms] = gap.map(|time_ms| end_of_window(time_ms, window_ms));
+            return self.has_sample_between([from_ms, to_ms.saturating_sub(window_ms - 1)]);
+        }
+        self.has_sample_between(gap) || self.runs_between(gap)
     }
 
     /// Finds the most exact point to switch from this copy to `other`, near `from` and `to`.

@@ -32,7 +32,7 @@ fn read_servers(
     let mut columns = Columns::default();
     read_replicas(&replicas, &wanted, reading, &slot, &mut columns).unwrap();
     assert!(columns.timestamps.is_sorted_by(|a, b| a < b));
-    (columns, slot.take_notices().contains(&Notice::Conflict))
+    (columns, slot.take_notices().iter().any(|it| *it == Notice::Conflict))
 }
 
 /// Minimum, maximum and count from a time on, and whether the count gets a warning.
@@ -99,6 +99,24 @@ fn equal_copies_give_no_warning() {
         let (found, is_warned) = figures(&[&copies], 0, resolution_max_ms);
         assert_eq!((found[2], is_warned), (720.0, false));
     }
+}
+
+#[test]
+fn a_range_that_is_deleted_from_both_copies_gives_no_warning() {
+    let scrapes = |minutes: std::ops::Range<i64>| {
+        Samples::from_iter(minutes.map(|at| (at * MINUTE_MS + 7_000, at as f64)))
+    };
+    let mut before = scrapes(0..120);
+    let mut after = scrapes(180..300);
+    let raw = copy(&[&before[..], &after].concat(), 0);
+    // Trimmed chunks end and begin with their windows.
+    before[119].0 = 2 * HOUR_MS - 1;
+    after[0].0 = 3 * HOUR_MS;
+    let times = TimeRange { start_ms: 0, end_ms: 5 * HOUR_MS };
+    let wanted = SampleSpec { times, aggregate: Aggregate::Counter, resolution_max_ms: 0 };
+    let copies = [hourly(&[&before, &after]), raw];
+    let (found, is_warned) = read_servers(&[&copies], wanted, ReadPurpose::Rate);
+    assert_eq!((increases(&samples_of(&found)), is_warned), (299.0, false));
 }
 
 /// Whether the engine sees a value at this time.
