@@ -102,8 +102,14 @@ impl Cutoffs {
     fn includes(&self, other: &Cutoffs, at: usize) -> bool {
         (0..self.rules.len()).any(|own| {
             let mut matchers = self.rules[own].matchers.iter();
+            // An exception does no harm if it lets as much expire itself.
+            let is_harmless = self.longer(own).all(|it| {
+                it.days.map(|days| self.day - i64::from(days)) >= other.first_day(at)
+                    || other.longer(at).any(|too| too.matchers == it.matchers)
+            });
             matchers.all(|it| other.rules[at].matchers.contains(it) || selects_all(it))
-                && self.expires_as_much(own, other, at)
+                && self.first_day(own) >= other.first_day(at)
+                && is_harmless
         })
     }
 

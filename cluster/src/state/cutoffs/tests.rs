@@ -127,6 +127,8 @@ fn a_rule_that_only_keeps_series_for_longer_is_no_shortening_but_is_checked() {
         ("", "a1825", false, 1),
         ("", "a0", false, 1),
         ("", "a7", true, 0),
+        ("b1825", "a1825", false, 2),
+        ("b1825", "a365", true, 2),
         // It takes `a` away from a rule that keeps it for ever.
         ("ab0", "a1825", true, 2),
     ] {

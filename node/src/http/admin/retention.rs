@@ -46,7 +46,10 @@ pub(super) async fn idle_rules(request: &HttpRequest, edge: &AdminEdge) -> Vec<S
     let state = edge.cluster.state();
     let mut idle = BTreeSet::new();
     let search = async {
-        let spared = Vec::from_iter(state.sparing_rules().enumerate());
+        let pending = BTreeSet::from_iter(state.shortening_cutoffs().map(|(tenant, _)| tenant));
+        let mut spared = Vec::from_iter(state.sparing_rules().enumerate());
+        // The time may not be enough for all tenants, and these can still withdraw a typo.
+        spared.sort_by_key(|(_, (tenant, _))| !pending.contains(tenant));
         for (at, (tenant, rule)) in &spared {
             idle.extend(
                 is_idle(&api.querier, tenant, rule, RECENT_MS).await.filter(|it| *it).map(|_| *at),
@@ -56,7 +59,7 @@ pub(super) async fn idle_rules(request: &HttpRequest, edge: &AdminEdge) -> Vec<S
         // except while a shortening can still be withdrawn.
         for (at, (tenant, rule)) in spared {
             if idle.contains(&at)
-                && !state.shortening_cutoffs().any(|(name, _)| name == tenant)
+                && !pending.contains(tenant)
                 && is_idle(&api.querier, tenant, rule, i64::MAX).await == Some(false)
             {
                 idle.remove(&at);
