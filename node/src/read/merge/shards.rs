@@ -50,9 +50,10 @@ impl ShardSpan<'_> {
     fn hands_over_to(&self, next: &ShardSpan<'_>) -> bool {
         let overlap_ms = self.last.max_ms.saturating_sub(self.start_ms.max(next.start_ms));
         let is_long_over = next.last.max_ms.saturating_sub(self.last.max_ms) > HANDOVER_MS_MAX;
+        let are_spans = self.start_ms < self.last.max_ms && next.start_ms < next.last.max_ms;
         match overlap_ms {
-            // A shard that is removed writes no stale markers.
-            ..0 if is_long_over => true,
+            // A shard that is removed writes no stale markers. Single samples never overlap.
+            ..0 if is_long_over || are_spans => true,
             ..=HANDOVER_MS_MAX => is_ended(self.last) && (is_long_over || !is_ended(next.last)),
             _ => false,
         }
@@ -162,6 +163,7 @@ mod tests {
             ("k8s-0", "1111111x", "1111111111111111", true),
             ("k8s-0", "111x", "  111", false),
             ("k8s-0", "111", "    111111", false),
+            ("k8s-0", "111", "   11", false),
             ("k8s-shard-1-1", "1111", "1111", false),
             ("", "1111", "1111", false),
         ] {
