@@ -40,8 +40,7 @@ impl CountsFor<'_> {
             let is_named = matches!(found, CountsFor::Named(_));
             match (matcher.name(), matcher.op(), matcher.value()) {
                 (IGNORE_USAGE, ..) => return CountsFor::Nothing,
-                (_, MatchOp::Regex, ".*") | (METRIC_NAME, MatchOp::Regex, ".+") => {}
-                (METRIC_NAME, MatchOp::NotEqual | MatchOp::NotRegex, "") => {}
+                _ if selects_everything(matcher) => {}
                 _ if is_named => {}
                 (METRIC_NAME, MatchOp::Equal | MatchOp::Regex, _) => {
                     found = CountsFor::Named(matcher)
@@ -52,6 +51,17 @@ impl CountsFor<'_> {
             }
         }
         found
+    }
+}
+
+/// Whether a matcher holds for any series, or for any series that was scraped.
+fn selects_everything(matcher: &Matcher) -> bool {
+    let pattern = matcher.value().trim_matches(['^', '$', '(', ')']);
+    let is_always_there = [METRIC_NAME, "job", "instance"].contains(&matcher.name());
+    match (matcher.op(), pattern) {
+        (MatchOp::Regex, ".*") => true,
+        (MatchOp::Regex, ".+") | (MatchOp::NotEqual | MatchOp::NotRegex, "") => is_always_there,
+        _ => false,
     }
 }
 
@@ -307,7 +317,9 @@ mod tests {
             (r#"{job="x", __name__=~"a|b"}"#, "a|b"),
             (r#"{__name__=~".+", __name__="up"}"#, "up"),
             (r#"{job="x"}"#, "returned"),
-            (r#"{job!=""}"#, "returned"),
+            (r#"{le!=""}"#, "returned"),
+            (r#"{job!="", instance=~".+"}"#, ""),
+            (r#"{__name__=~"^(.+)$"}"#, ""),
             (r#"{__name__=~".+", job="x"}"#, "returned"),
             (r#"{__name__=~".+", __name__!="up"}"#, "returned"),
             (r#"{__name__=~".+"}"#, ""),

@@ -17,10 +17,15 @@ pub(crate) struct CountReads<S>(pub S);
 impl<S: Stage> Stage for CountReads<S> {
     async fn series(&self, context: &ReadContext, selection: &Selection) -> SeriesResult {
         let fetched = self.0.series(context, selection).await?;
-        if is_counted(context, selection) {
-            fetched.parts.iter().for_each(|part| context.slot.add_returned(metrics_in(part)));
+        if !is_counted(context, selection) {
+            return Ok(fetched);
         }
-        Ok(fetched)
+        let slot = context.slot.clone();
+        let counted = context.compute(move || {
+            fetched.parts.iter().for_each(|part| slot.add_returned(metrics_in(part)));
+            fetched
+        });
+        counted.await
     }
 
     async fn strings(&self, context: &ReadContext, name: &str, of: &Selection) -> StringsResult {
