@@ -85,7 +85,7 @@ impl QueryApi {
         options.partial_response = params
             .flag("partial_response", options.partial_response && !is_alert)?
             && !is_strict_user;
-        if !options.partial_response && (is_alert || is_strict_user) {
+        if is_alert || is_strict_user {
             options.reader = ReaderKind::Unattended;
         }
         if let Some(ms) = params.duration("timeout")? {

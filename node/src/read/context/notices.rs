@@ -221,7 +221,7 @@ impl fmt::Display for Notice {
                 f,
                 "shards are merged as if they were an HA pair: series of {first} and {second} \
                  differ only in {label}, so only one of them counts; give each shard an external \
-                 label of its own"
+                 label of its own. dedup=false reads them apart"
             ),
             Notice::Switching => f.write_str(
                 "the newest samples may be missing: an HA pair is changing its elected server; try \
@@ -261,13 +261,9 @@ pub(crate) struct Notices(BTreeSet<Notice>);
 impl Notices {
     pub(crate) fn add(&mut self, notice: Notice) {
         let of_its_kind = self.iter().filter(|it| discriminant(*it) == discriminant(&notice));
-        if !self.contains(&notice) && of_its_kind.count() < OF_A_KIND_MAX {
+        if of_its_kind.count() < OF_A_KIND_MAX {
             self.0.insert(notice);
         }
-    }
-
-    pub(crate) fn contains(&self, notice: &Notice) -> bool {
-        self.0.contains(notice)
     }
 
     pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = &Notice> {
@@ -292,7 +288,9 @@ impl Notices {
         warnings: &mut Vec<String>,
         infos: &mut Vec<String>,
     ) {
-        warnings.extend(self.with(NoticeEffect::Warn, reader).map(Notice::to_string));
+        for effect in [NoticeEffect::Warn, NoticeEffect::Fail] {
+            warnings.extend(self.with(effect, reader).map(Notice::to_string));
+        }
         infos.extend(self.with(NoticeEffect::Inform, reader).map(Notice::to_string));
     }
 }

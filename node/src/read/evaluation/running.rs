@@ -11,9 +11,10 @@ use tokio::time::{Instant, timeout_at};
 use super::workspace::{PieceSettings, QuerySpace};
 use super::{QueryParts, distributed};
 use crate::metrics::Reason;
-use crate::read::context::notices::Notices;
+use crate::read::context::notices::{Notices, ReaderKind::Unattended};
 use crate::read::context::{
-    Notice, NoticeEffect, QuerySlot, ReadError, ReaderRequest, Selectors, TimeRange,
+    Notice, NoticeEffect, PartialResponse, QuerySlot, ReadError, ReaderRequest, Selectors,
+    TimeRange,
 };
 use crate::read::select::{Pipeline, stored_selections};
 use crate::tracking::Tracked;
@@ -206,8 +207,11 @@ impl RunningQuery<'_> {
         step: impl Future<Output = Result<T, impl Into<QuerierError>>>,
     ) -> Result<T, QuerierError> {
         let found = self.in_time(step).await?.map_err(|error| self.counted(error.into()))?;
-        match self.slot().notices().with(NoticeEffect::Fail, self.request().reader).next() {
+        let ReaderRequest { reader, partial, .. } = self.request();
+        match self.slot().notices().with(NoticeEffect::Fail, *reader).next() {
             None => Ok(found),
+            // An alert rule has asked for warnings with `partial_response=true`.
+            _ if (*reader, *partial) == (Unattended, PartialResponse::Accepted) => Ok(found),
             // A later attempt succeeds.
             Some(it @ (Notice::Switching | Notice::NotRestored { .. })) => {
                 Err(self.counted(ReadError::Unavailable(it.to_string()).into()))
@@ -244,10 +248,8 @@ impl RunningQuery<'_> {
         let ended = ended.map_err(|error| self.counted(error))?;
         let text = "query timed out in expression evaluation";
         ended.map_err(|_| {
-            self.counted(match &self.slot().cpu {
-                Some(cpu) => QuerierError::Timeout(format!("{text}: {cpu}")),
-                None => QuerierError::Timeout(text.to_owned()),
-            })
+            let quota = self.slot().cpu.as_ref().map_or(String::new(), |cpu| format!(": {cpu}"));
+            self.counted(QuerierError::Timeout(format!("{text}{quota}")))
         })
     }
 }

@@ -168,6 +168,20 @@ async fn each_reader_gets_what_its_cell_says() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
+#[actix_web::test]
+async fn an_alert_that_accepts_partial_responses_gets_warnings_but_no_pending_cutoff() {
+    tokio::time::pause();
+    for (condition, has_warning) in [
+        (Condition::NodeDown, true),
+        (Condition::Conflict, true),
+        (Condition::PendingCutoff, false),
+    ] {
+        let received = routes::partial_grafana_rule(&condition.node(false)).await.unwrap();
+        assert_eq!(received.has_warning, has_warning, "{condition:?}");
+        assert!(has_warning || received.data.contains("early"), "{}", received.data);
+    }
+}
+
 #[test]
 fn routes_and_conditions_stand_for_their_readers_and_notices() {
     for &route in Route::ALL {

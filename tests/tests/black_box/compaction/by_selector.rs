@@ -55,7 +55,10 @@ impl History {
             ("max_source_resolution", format!("{}s", resolution_ms / 1000)),
         ];
         let found = wait_for("a complete response", LIMIT, || {
-            query::ask(node.at.http, "/api/v1/query", &form, &[])?.complete()
+            let mut found = query::ask(node.at.http, "/api/v1/query", &form, &[])?;
+            // The sum is compared with what a pending cutoff leaves.
+            found.warnings.retain(|warning| !warning.starts_with("older samples are hidden"));
+            found.complete()
         });
         let sum: f64 = (0..SERIES).flat_map(|it| self.kept(it, days)).map(|it| it.1).sum();
         let found = &found.series()[0].points[0].1;

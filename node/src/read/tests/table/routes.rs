@@ -58,6 +58,13 @@ listed! {
     }
 }
 
+/// A Grafana rule whose data source sets `partial_response=true`.
+pub(super) async fn partial_grafana_rule(node: &TableNode) -> Outcome {
+    let selector = utf8_percent_encode(node.selector, NON_ALPHANUMERIC);
+    let request = get(&format!("/api/v1/query?query={selector}&partial_response=true"));
+    send(node, request.insert_header(("FromAlert", "true"))).await
+}
+
 /// A successful response. `data` has its label names and values as plain text.
 #[derive(Default)]
 pub(super) struct Received {
