@@ -338,7 +338,7 @@ impl Start {
         let show_budget = |name, budget: Arc<FairBudget>| {
             self.metrics.show_budget(name, Box::new(move || (budget.used(), budget.total())));
         };
-        show_budget("queries", edges.admission.shared_memory());
+        show_budget("queries", edges.admission.shared.clone());
         if let Some(ingester) = &ingester {
             show_budget("writes", ingester.budget.clone());
             show_budget("standbys", ingester.router.standbys().budget().clone());

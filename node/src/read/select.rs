@@ -3,9 +3,9 @@
 //! To add a **notice**, give it a variant, a row and a text in `context/notices.rs`, and return it
 //! from the stage that detects it. `RunningQuery` then warns or fails as each reader's column says.
 //!
-//! To add a **reader**, give it a `ReaderKind` and a column in the same file, and pass that kind to
-//! `Querier::admit`. Then call `count_reads`, and [`Pipeline::series`] or [`Pipeline::strings`]
-//! within `RunningQuery::read`, as `lookups/exemplars.rs` does.
+//! To add a **reader**, give it a `ReaderKind` and a column in the same file. Set
+//! `QueryOptions::reader`, and call `Querier::admit` and `RunningQuery::count_reads`. Then call
+//! [`Pipeline::series`] within `RunningQuery::read`, as `lookups/exemplars.rs` does.
 //!
 //! `tests/table.rs` does not compile until it has the new row or column.
 

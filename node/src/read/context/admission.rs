@@ -23,7 +23,7 @@ pub struct Admission {
     slots: Arc<FairBudget>,
     /// Memory that comes with a slot.
     own_bytes: u64,
-    shared: Arc<FairBudget>,
+    pub(crate) shared: Arc<FairBudget>,
     /// The size of `shared` before the memory for block lists is subtracted.
     shared_bytes_max: u64,
     /// Threads that decode samples for one read.
@@ -137,10 +137,6 @@ impl Admission {
             slot.count_cpu_in(quotas, payer);
         }
         slot
-    }
-
-    pub(crate) fn shared_memory(&self) -> Arc<FairBudget> {
-        self.shared.clone()
     }
 
     /// Slots that are in use.

@@ -32,6 +32,8 @@ pub const MERGED_AT_ONCE_MAX: usize = 512;
 const DECODED_SAMPLE_BYTES: usize = 32;
 /// Samples that each thread may decode without taking memory.
 const DECODED_FREE: usize = 32 << 10;
+/// More metrics than the statistics can hold, which then say that reads may be missing.
+const RETURNED_MAX: usize = 100_000;
 /// A read is small while it has used fewer bytes, and less than a 64th of its limit.
 const SMALL_BYTES_MAX: u64 = 1 << 20;
 
@@ -115,10 +117,7 @@ impl Extra {
 impl SharedMemory for Extra {
     fn take(&self, bytes: u64) -> Result<(), StorageError> {
         let held = self.held.lock().as_ref().map_or(0, Held::amount);
-        match self.resize(held.saturating_add(bytes)) {
-            true => Ok(()),
-            false => Err(StorageError::NoMemory),
-        }
+        self.resize(held.saturating_add(bytes)).then_some(()).ok_or(StorageError::NoMemory)
     }
 
     fn give_back(&self, bytes: u64) {
@@ -145,12 +144,8 @@ impl QuerySlot {
         extra: Arc<Extra>,
         workers: usize,
     ) -> QuerySlot {
-        let query = QueryState {
-            places: places.into(),
-            extra: Some(extra),
-            workers,
-            ..QueryState::default()
-        };
+        let places = Mutex::new(places);
+        let query = QueryState { places, extra: Some(extra), workers, ..QueryState::default() };
         QuerySlot::of(query.into(), budget, cpu)
     }
 
@@ -268,12 +263,8 @@ impl QuerySlot {
     /// has cores. Else each step of a write would wait for all of them.
     fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
         let reads = self.query.places.lock().last().map_or(0, Held::of_payer);
-        self.query.cpu_time.count(|| {
-            match self.cpu.is_none() && reads > self.query.workers as u64 {
-                true => giving_way(work),
-                false => work(),
-            }
-        })
+        let gives_way = self.cpu.is_none() && reads > self.query.workers as u64;
+        self.query.cpu_time.count(|| if gives_way { giving_way(work) } else { work() })
     }
 
     pub(crate) fn add_cpu_time_elsewhere(&self, nanoseconds: u64) {
@@ -345,9 +336,7 @@ impl QuerySlot {
     }
 
     pub(crate) fn note(&self, notices: impl IntoIterator<Item = Notice>) {
-        for notice in notices {
-            self.query.notices.lock().add(notice);
-        }
+        notices.into_iter().for_each(|notice| self.query.notices.lock().add(notice));
     }
 
     pub(crate) fn notices(&self) -> Notices {
@@ -371,7 +360,9 @@ impl QuerySlot {
 
     pub(crate) fn add_returned(&self, metrics: ReturnedMetrics) {
         if let Some(all) = self.query.returned.get() {
-            all.lock().extend(metrics);
+            let mut all = all.lock();
+            let room = RETURNED_MAX.saturating_sub(all.len());
+            all.extend(metrics.into_iter().take(room));
         }
     }
 

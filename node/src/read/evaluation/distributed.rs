@@ -141,7 +141,7 @@ async fn alone<T: Send + 'static>(
     reason: &'static str,
 ) -> Result<T, QueryError> {
     explain(space, Some(reason));
-    query.run(space, space.splitting()).await
+    query.run(space, space.settings.splitting).await
 }
 
 /// The [`PartSender`], or the reason why this query cannot be distributed.

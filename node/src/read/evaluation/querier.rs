@@ -189,16 +189,9 @@ impl Querier {
         let began = Instant::now();
         tracked.iter().for_each(|tracked| tracked.admit(context.slot.clone(), began));
         let is_refused = AtomicBool::new(false);
-        Ok(RunningQuery {
-            parts: &self.parts,
-            pipeline: Pipeline { context, endpoints: endpoints.map(Arc::new) },
-            engine,
-            settings,
-            arrived,
-            began,
-            is_refused,
-            tracked,
-        })
+        let parts = &self.parts;
+        let pipeline = Pipeline { context, endpoints: endpoints.map(Arc::new) };
+        Ok(RunningQuery { parts, pipeline, engine, settings, arrived, began, is_refused, tracked })
     }
 
     fn request(&self, options: QueryOptions) -> ReaderRequest {

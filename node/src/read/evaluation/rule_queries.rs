@@ -70,10 +70,6 @@ impl ParsedQueries {
         Ok(query)
     }
 
-    fn was_small(&self, key: u64) -> bool {
-        self.0.lock().small.contains(&key)
-    }
-
     fn set_small(&self, key: u64, is_small: bool) {
         let small = &mut self.0.lock().small;
         if small.len() >= SMALL_MAX {
@@ -186,7 +182,7 @@ impl<T: Send + 'static> BatchRun<T> {
     async fn together(&mut self) {
         let RuleBatch { texts, parsed, .. } = &self.batch;
         let keys = texts.iter().take(TOGETHER_MAX).map(|text| self.key_of(text));
-        let keys = Vec::from_iter(keys.take_while(|key| parsed.was_small(*key)));
+        let keys = Vec::from_iter(keys.take_while(|key| parsed.0.lock().small.contains(key)));
         if keys.len() < 2 {
             return;
         }

@@ -95,10 +95,6 @@ impl QuerySpace {
         &self.pipeline.context.request
     }
 
-    pub(crate) fn splitting(&self) -> Splitting {
-        self.settings.splitting
-    }
-
     /// A copy for a rule query that checks whether these missing series have returned.
     pub(crate) fn watching(&self, watched: Arc<DueTimes>) -> QuerySpace {
         let rule = self.settings.rule.clone().map(|rule| RuleRead { watched, ..rule });

@@ -37,7 +37,7 @@ pub(super) fn is_long(request: &SelectRequest) -> bool {
 }
 
 pub(super) fn is_forced(space: &QuerySpace) -> bool {
-    space.splitting() == Splitting::Always
+    space.settings.splitting == Splitting::Always
 }
 
 /// Divides a plan's steps into pieces, up to the last step that reads `stored` times. Returns no

@@ -75,7 +75,7 @@ async fn evaluate_share(
     sharded: Option<Arc<Sharded>>,
     held: &QuerySpace,
 ) -> Result<Partial, QueryError> {
-    pieces::evaluate_part(plan.clone(), &held.strict(sharded), held.splitting()).await
+    pieces::evaluate_part(plan.clone(), &held.strict(sharded), held.settings.splitting).await
 }
 
 pub(super) fn take(space: &QuerySpace, bytes: usize) -> Result<(), QueryError> {
