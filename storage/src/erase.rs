@@ -134,8 +134,9 @@ fn trim_windows(
             Ok(samples)
         };
         let (max, mut counter) = (slice(parts.max)?, slice(parts.counter)?);
-        let [count, min] = [slice(parts.count)?, slice(parts.min)?];
-        let first = FirstWindow { start_ms: side[0].0, count: &count, min: &min, max: &max };
+        let [count, sum, min] = [slice(parts.count)?, slice(parts.sum)?, slice(parts.min)?];
+        let first =
+            FirstWindow { start_ms: side[0].0, count: &count, sum: &sum, min: &min, max: &max };
         let estimate = if is_first { None } else { first.estimate(&parts, &counter) };
         let (estimate, above_max) = estimate.unzip();
         close_counter(&mut counter, &max, above_max.unwrap_or(0.0), [is_first, is_last]);
@@ -143,7 +144,7 @@ fn trim_windows(
             (Some(first @ (_, Value::Float(_))), Some(old)) => *old = first,
             (estimate, _) => drop(counter.splice(..0, estimate)),
         }
-        let all = [count, slice(parts.sum)?, min, max, counter];
+        let all = [count, sum, min, max, counter];
         let all = all.map(encode);
         let [count, sum, min, max, counter] = all.each_ref().map(|it| it.as_ref().map(Chunk::view));
         let data = Aggregates { count, sum, min, max, counter }.encode().into();
@@ -156,6 +157,7 @@ fn trim_windows(
 struct FirstWindow<'w> {
     start_ms: i64,
     count: &'w [(i64, Value)],
+    sum: &'w [(i64, Value)],
     min: &'w [(i64, Value)],
     max: &'w [(i64, Value)],
 }
@@ -199,18 +201,37 @@ impl FirstWindow<'_> {
                 if earlier.len() > samples_of(all.count?).ok()?.len()
                     && last.counter_reset_hint != CounterResetHint::Gauge =>
             {
-                let mut increase = FloatHistogram::clone(last);
-                increase.subtract(before).ok()?;
-                increase.scale((count - 1.0) / count);
-                let mut first = FloatHistogram::clone(last);
-                first.subtract(&increase).ok()?;
-                first.counter_reset_hint = last.counter_reset_hint;
+                let (_, Value::Histogram(sum)) = self.sum.first()? else { return None };
+                let first = first_histogram(before, last, sum, count)?;
                 (Value::Histogram(first.into()), 0.0)
             }
             _ => return None,
         };
         Some(((self.start_ms, value), above_max))
     }
+}
+
+/// Estimates the first of a window's `count` histograms from the last one `before` the window.
+fn first_histogram(
+    before: &FloatHistogram,
+    last: &FloatHistogram,
+    sum: &FloatHistogram,
+    count: f64,
+) -> Option<FloatHistogram> {
+    let mut increase = last.clone();
+    increase.subtract(before).ok()?;
+    increase.scale((count - 1.0) / count);
+    let mut since_mean = last.clone();
+    since_mean.scale(count);
+    since_mean.subtract(sum).ok()?;
+    since_mean.scale(1.0 / count);
+    // At a steady rate the factor is 2. `before` may have been deleted because it was too low, and
+    // the mean is never below the first sample.
+    let is_plausible = increase.count <= 3.0 * since_mean.count;
+    let mut first = last.clone();
+    first.subtract(if is_plausible { &increase } else { &since_mean }).ok()?;
+    first.counter_reset_hint = last.counter_reset_hint;
+    Some(first)
 }
 
 /// A counter of floats begins and ends with a raw value, and includes all resets in between. This

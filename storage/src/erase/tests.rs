@@ -115,6 +115,16 @@ fn a_cutoff_is_like_the_start_of_a_series() {
 }
 
 #[test]
+fn a_deleted_dip_of_a_histogram_adds_no_increase() {
+    let [found, expected] = counters_after_cutoff(|ms| {
+        let count = if (35..40).contains(&ms) { 0.0 } else { 1e6 + ms as f64 };
+        let histogram = FloatHistogram { count, zero_count: count, ..FloatHistogram::default() };
+        Value::Histogram(histogram.into())
+    });
+    assert!((expected[0].1..expected[1].1).contains(&found[0].1), "{found:?}");
+}
+
+#[test]
 fn a_reset_just_after_a_cutoff_adds_no_increase() {
     let value = |ms: i64| Value::Float(if ms < 45 { 1e6 + ms as f64 } else { (ms - 44) as f64 });
     let [found, expected] = counters_after_cutoff(value).map(|it| it[it.len() - 2].1 - it[0].1);
