@@ -7,12 +7,10 @@ mod splits;
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
-use std::hash::BuildHasher;
 use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
-use proto::maps::FixedHasher;
 use query::queryable::{Ranges, Substitute};
 use query::{Aggregate, Columns, Interner, PairId, Workers};
 use storage::packed::PackedGroup;
@@ -22,7 +20,6 @@ use self::placing::{ITEM_SERIES, PlacedLabels, Placing, export, hash_of};
 use crate::read::context::LabelRules;
 use crate::read::context::{QuerySlot, ReadError};
 use crate::read::decode::downsampled::{Downsampled, ReadPurpose};
-use crate::read::decode::ha_pairs::ends::UNLABELED;
 use crate::read::decode::ha_pairs::ranges::read_by_range;
 use crate::read::decode::samples::{Replica, SampleSpec, read_replicas, read_wanted};
 
@@ -381,10 +378,7 @@ fn ranks(dropped: &BTreeMap<Vec<PairId>, u32>, names: &Interner) -> (Vec<u32>, V
         .map(|(set, number)| (set.iter().map(|pair| names.pair(*pair)).collect(), *number))
         .collect();
     order.sort_unstable();
-    let hashes = Vec::from_iter(order.iter().map(|(set, _)| match set.is_empty() {
-        true => UNLABELED,
-        false => FixedHasher::default().hash_one(set),
-    }));
+    let hashes = Vec::from_iter(order.iter().map(|(set, _)| shards::server_id(set)));
     let mut ranks = vec![0; order.len()];
     for (rank, (_, number)) in order.into_iter().enumerate() {
         ranks[number as usize] = rank as u32;

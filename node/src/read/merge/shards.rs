@@ -4,20 +4,24 @@
 //! shards that scrape the same target have copies. So the reader gets a warning. See ADR 0048.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 
-use storage::chunk::{
-    ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter, decode_chunk_into,
-};
+use proto::maps::FixedHasher;
+use query::Columns;
+use storage::PackedSeries;
 use storage::head::ENCODING_EXEMPLARS;
 use storage::packed::PackedGroup;
-use storage::{ChunkView, PackedSeries};
 
 use super::{CopyAt, MergedSeries};
 use crate::read::context::replica_labels::{FIRST_SHARD, shard_of};
-use crate::read::context::{LabelRules, Notice};
+use crate::read::context::{LabelRules, Notice, TimeRange};
+use crate::read::decode::ha_pairs::ends::{SHARD_SHIFT, UNLABELED};
+use crate::read::decode::samples::decode;
 
 /// A target that moves to another shard is scraped by both for at most this long.
 const HANDOVER_MS_MAX: i64 = 5 * 60_000;
+/// After a stale marker, the other server of a pair follows within this time.
+const PARTNER_MS_MAX: i64 = 60_000;
 
 /// The server that a replica label names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,46 +42,51 @@ impl<'m> ShardServer<'m> {
     }
 }
 
-/// The times at which one shard has a series.
+/// Identifies the server that has these replica labels.
+pub(super) fn server_id(labels: &[(&str, &str)]) -> u64 {
+    let each = labels.iter().filter_map(|(name, value)| ShardServer::of(name, value));
+    let shard: u64 = each.filter_map(|server| server.shard.parse().ok()).max().unwrap_or(0);
+    let hash = FixedHasher::default().hash_one(labels) >> (u64::BITS - SHARD_SHIFT);
+    if labels.is_empty() { UNLABELED } else { shard << SHARD_SHIFT | hash }
+}
+
+/// A time for which one shard has a series without a break.
+#[derive(Clone, Copy)]
 struct ShardSpan<'m> {
     server: ShardServer<'m>,
     start_ms: i64,
-    last: ChunkView<'m>,
+    end_ms: i64,
+    has_marker: bool,
 }
 
 impl ShardSpan<'_> {
+    /// Takes in `next` if that continues it.
+    fn absorbs(&mut self, next: &Self) -> bool {
+        let gap_ms = if self.has_marker { PARTNER_MS_MAX } else { HANDOVER_MS_MAX };
+        let continues = self.server.shard == next.server.shard
+            && (self.start_ms..=self.end_ms.saturating_add(gap_ms)).contains(&next.start_ms);
+        if continues && next.end_ms >= self.end_ms {
+            (self.end_ms, self.has_marker) = (next.end_ms, next.has_marker);
+        }
+        continues
+    }
+
     /// Whether the series merely moved from this shard to `next`, where it ends later.
-    fn hands_over_to(&self, next: &ShardSpan<'_>) -> bool {
-        let overlap_ms = self.last.max_ms.saturating_sub(self.start_ms.max(next.start_ms));
-        let is_long_over = next.last.max_ms.saturating_sub(self.last.max_ms) > HANDOVER_MS_MAX;
-        let are_spans = self.start_ms < self.last.max_ms && next.start_ms < next.last.max_ms;
-        match overlap_ms {
+    fn hands_over_to(&self, next: &Self) -> bool {
+        let is_long_over = next.end_ms.saturating_sub(self.end_ms) > HANDOVER_MS_MAX;
+        match self.end_ms.saturating_sub(self.start_ms.max(next.start_ms)) {
             // A shard that is removed writes no stale markers. Single samples never overlap.
-            ..0 if is_long_over || are_spans => true,
-            ..=HANDOVER_MS_MAX => is_ended(self.last) && (is_long_over || !is_ended(next.last)),
+            ..0 if is_long_over || [self, next].iter().all(|it| it.start_ms < it.end_ms) => true,
+            ..=HANDOVER_MS_MAX => self.has_marker && (is_long_over || !next.has_marker),
             _ => false,
         }
     }
 }
 
-/// Whether the chunk's last sample is a stale marker.
-fn is_ended(chunk: ChunkView<'_>) -> bool {
-    if [ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM].contains(&chunk.encoding) {
-        let samples = HistogramIter::new(chunk.encoding, chunk.data).into_iter().flatten();
-        return matches!(samples.map_while(Result::ok).last(), Some((_, None)));
-    }
-    let mut values = Vec::new();
-    let decoded =
-        decode_chunk_into(chunk, chunk.max_ms, chunk.max_ms, &mut Vec::new(), &mut values);
-    decoded.is_ok() && values.pop().is_some_and(proto::is_stale)
-}
-
 impl MergedSeries {
     /// Returns a notice if two shards have the same series at the same time.
     pub(super) fn merged_shards(&self, rules: &LabelRules) -> Option<Notice> {
-        if self.further.is_empty() {
-            return None;
-        }
+        self.further.first()?;
         // For each part, maps the numbers of its replica label pairs to servers.
         let servers = Vec::from_iter(self.parts.iter().map(|part| {
             let pairs = (0u32..).zip(part.pairs().texts()).filter(|(_, it)| rules.is_replica(it.0));
@@ -91,41 +100,52 @@ impl MergedSeries {
         if all.all(|server| server.shard == FIRST_SHARD) {
             return None;
         }
-        let mut spans = Vec::new();
-        self.series.iter().filter(|series| !series.further.is_empty()).find_map(|series| {
+        (0..self.len()).filter(|at| !self.series[*at].further.is_empty()).find_map(|index| {
             proto::throttle::point();
-            spans.clear();
-            let further = &self.further[series.further.start as usize..series.further.end as usize];
-            for copy in further.iter().chain([&series.first]) {
-                let group = self.group(*copy);
+            let copies = Vec::from_iter(self.copies(index).filter_map(|copy| {
+                let group = self.group(copy);
                 let numbers = group.numbers(copy.index as usize).iter();
                 let own = numbers.filter_map(|it| servers[copy.part as usize].get(it)).copied();
-                if let Some(server) = own.chain(ShardServer::hidden_in(group)).max() {
-                    self.extend_spans(&mut spans, *copy, server);
-                }
-            }
-            spans.sort_by_key(|span| span.last.max_ms);
-            let [one, other] = spans.array_windows().find(|[a, b]| !a.hands_over_to(b))?;
+                Some((own.chain(ShardServer::hidden_in(group)).max()?, copy))
+            }));
+            copies.iter().find(|it| it.0.shard != copies[0].0.shard)?;
+            let spans = self.spans(&copies);
+            let mut all = spans.array_windows().filter(|[a, b]| a.server.shard != b.server.shard);
+            let [one, other] = all.find(|[a, b]| !a.hands_over_to(b))?;
             let both = [one.server.min(other.server), one.server.max(other.server)];
             let values = both.map(|server| server.value.to_owned());
             Some(Notice::ShardsMerged { label: both[1].label.to_owned(), values })
         })
     }
 
-    fn extend_spans<'m>(
-        &'m self,
-        spans: &mut Vec<ShardSpan<'m>>,
-        copy: CopyAt,
-        server: ShardServer<'m>,
-    ) {
-        for chunk in self.chunks(copy).filter(|chunk| chunk.encoding != ENCODING_EXEMPLARS) {
-            let Some(span) = spans.iter_mut().find(|it| it.server.shard == server.shard) else {
-                spans.push(ShardSpan { server, start_ms: chunk.min_ms, last: chunk });
-                continue;
-            };
-            span.start_ms = span.start_ms.min(chunk.min_ms);
-            span.last = std::cmp::max_by_key(span.last, chunk, |it| it.max_ms);
+    /// In the order of their ends. Only chunks that are near another shard's times are decoded.
+    fn spans<'m>(&self, copies: &[(ShardServer<'m>, CopyAt)]) -> Vec<ShardSpan<'m>> {
+        let times = Vec::from_iter(copies.iter().filter_map(|(server, copy)| {
+            let start_ms = self.chunks(*copy).map(|it| it.min_ms).min()?;
+            let end_ms = self.chunks(*copy).map(|it| it.max_ms).max()?;
+            Some((server.shard, start_ms.saturating_sub(HANDOVER_MS_MAX), end_ms))
+        }));
+        let mut spans = Vec::new();
+        let mut samples = Columns::default();
+        for &(server, copy) in copies {
+            let at = |ms, has_marker| ShardSpan { server, start_ms: ms, end_ms: ms, has_marker };
+            for chunk in self.chunks(copy).filter(|chunk| chunk.encoding != ENCODING_EXEMPLARS) {
+                samples.clear();
+                let is_near =
+                    times.iter().any(|it| it.0 != server.shard && chunk.overlaps(it.1, it.2));
+                if is_near && decode(chunk, TimeRange::ALWAYS, &mut samples).is_ok() {
+                    let each = samples.timestamps.iter().zip(&samples.values);
+                    spans.extend(each.map(|(ms, value)| at(*ms, proto::is_stale(*value))));
+                } else {
+                    spans.push(ShardSpan { end_ms: chunk.max_ms, ..at(chunk.min_ms, false) });
+                }
+                spans.dedup_by(|next, last| last.absorbs(next));
+            }
         }
+        spans.sort_by_key(|span| (span.server.shard, span.start_ms));
+        spans.dedup_by(|next, last| last.absorbs(next));
+        spans.sort_by_key(|span| span.end_ms);
+        spans
     }
 }
 
@@ -164,6 +184,9 @@ mod tests {
             ("k8s-0", "111x", "  111", false),
             ("k8s-0", "111", "    111111", false),
             ("k8s-0", "111", "   11", false),
+            ("k8s-0", "111x          111", "    111111111x", false),
+            ("k8s-0", "111x    111", "    111x", false),
+            ("k8s-0", "111x   11111111111", "   111111111111111", true),
             ("k8s-shard-1-1", "1111", "1111", false),
             ("", "1111", "1111", false),
         ] {

@@ -18,6 +18,8 @@ pub const SERVERS_MAX: usize = 8;
 /// The server ID of samples without a replica label, such as imports and corrections. They need not
 /// be whole scrapes, so they never count as successors, and no successor ends them.
 pub const UNLABELED: u64 = u64::MAX;
+/// The bits of a server's ID from this one on are its shard. Only its partners end its series.
+pub const SHARD_SHIFT: u32 = 48;
 /// A server counts as stopped once its sample is late by this time or by one interval, if longer.
 const DELAY_MS: i64 = 15_000;
 /// Replaces [`DELAY_MS`] if `up` shows that the stale marker comes from a failed scrape.
@@ -187,7 +189,7 @@ impl Copies<'_> {
             let mut changes = family.changes(walk.time_ms, walk.until_ms);
             let mut replaced = changes.find(|scrape| {
                 self.servers.iter().any(|own| family.partners.contains(&[*own, scrape.server]))
-                    && walk.scrapes().any(|own| own.server != UNLABELED)
+                    && walk.scrapes().any(|own| (own.server ^ scrape.server) >> SHARD_SHIFT == 0)
                     && walk.is_missing_in(*scrape)
             });
             if planted!("successor-ends-nothing") {

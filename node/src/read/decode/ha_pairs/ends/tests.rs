@@ -237,3 +237,27 @@ fn a_correction_without_a_replica_label_hides_nothing_and_is_not_hidden() {
         assert!(ends.iter().all(Vec::is_empty), "{first_s} {interval_s}: {ends:?}");
     }
 }
+
+#[test]
+fn a_series_that_has_moved_to_another_shard_neither_ends_nor_replaces_one_of_the_first() {
+    let samples = |times_s: Range<i64>, marker_s: Option<i64>| {
+        let mut all = Columns::default();
+        times_s.step_by(30).for_each(|time_s| all.push(time_s * 1000, 1.0));
+        marker_s.iter().for_each(|time_s| all.push(time_s * 1000, f64::from_bits(STALE_NAN_BITS)));
+        all
+    };
+    let moved = [samples(9..309, Some(309)), samples(321..END_S, None)];
+    let new = [samples(399..END_S, None)];
+    let servers = [1, 1 << SHARD_SHIFT | 2];
+    let both = [&moved[..], &new].map(|samples| Copies {
+        samples,
+        servers: &servers[..samples.len()],
+        start_ms: 0,
+    });
+    let mut family = PairFamily::default();
+    both.iter().for_each(|copies| family.add(copies.survey(|_| {})));
+    for copies in both {
+        let ends_ms = copies.ends(&family, END_S * 1000);
+        assert!(ends_ms.iter().all(|end_ms| *end_ms < 321_000), "{ends_ms:?}");
+    }
+}
