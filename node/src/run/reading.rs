@@ -98,19 +98,19 @@ impl Start {
     }
 
     pub(super) fn querier(&self, edges: &Edges, admission: Admission) -> Querier {
-        let mut querier =
-            Querier::new(self.query_parts(edges, admission)).reaching(edges.endpoints.clone());
+        let mut querier = Querier::new(self.query_parts(edges, admission));
+        querier.endpoints = Some(edges.endpoints.clone());
         querier.omits_tenant_label = self.config.omits_tenant_label;
         if self.config.distributes_queries {
             let tables = Tables::default();
-            querier = querier.distributing(PartSender {
+            querier.distributor = Some(Arc::new(PartSender {
                 cluster: edges.cluster.clone(),
                 client: reads_client_of,
                 restarts: edges.restarts.clone(),
                 owners: Box::new(move |state, tenant| tables.owners(state, tenant)),
                 metrics: self.metrics.clone(),
                 outcomes: LastOutcomes::default(),
-            });
+            }));
         }
         if self.config.splits_all_queries { querier.splitting_all() } else { querier }
     }

@@ -54,7 +54,7 @@ pub struct QuerySlot {
     decoded: AtomicUsize,
     /// Whether a peer had no memory for it.
     was_refused: AtomicBool,
-    is_piece: AtomicBool,
+    pub(crate) is_piece: AtomicBool,
 }
 
 /// What the pieces of a query share.
@@ -216,10 +216,6 @@ impl QuerySlot {
 
     pub(crate) fn small_bytes_max(&self) -> u64 {
         SMALL_BYTES_MAX.min(self.budget.limit() / 64)
-    }
-
-    pub(crate) fn set_piece(&self, is_piece: bool) {
-        self.is_piece.store(is_piece, Ordering::Relaxed);
     }
 
     /// Whether its reads find only some of the query's input.

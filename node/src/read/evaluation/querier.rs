@@ -105,7 +105,7 @@ pub struct Querier {
     pub(crate) parts: QueryParts,
     tenant_slots: TenantSlots,
     splitting: Splitting,
-    distributor: Option<Arc<PartSender>>,
+    pub(crate) distributor: Option<Arc<PartSender>>,
     pub(crate) endpoints: Option<Arc<Endpoints>>,
     /// `--query.omit-tenant-label`, which only the HTTP API follows.
     pub(crate) omits_tenant_label: bool,
@@ -127,16 +127,6 @@ impl Querier {
     /// Evaluates even small queries in pieces.
     pub(crate) fn splitting_all(self) -> Querier {
         Querier { splitting: Splitting::Always, ..self }
-    }
-
-    /// Has other nodes evaluate parts of large queries.
-    pub(crate) fn distributing(self, distributor: PartSender) -> Querier {
-        Querier { distributor: Some(Arc::new(distributor)), ..self }
-    }
-
-    /// Reads other stores too.
-    pub(crate) fn reaching(self, endpoints: Arc<Endpoints>) -> Querier {
-        Querier { endpoints: Some(endpoints), ..self }
     }
 
     /// The default options of a reader who may see these tenants.

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -222,7 +222,7 @@ impl Workspace for QuerySpace {
     }
 
     async fn select_all(&self, plan: &Plan) -> Result<Selected, QueryError> {
-        self.slot().set_piece(plan.is_piece());
+        self.slot().is_piece.store(plan.is_piece(), Ordering::Relaxed);
         let selected = query::select(plan, self);
         match plan.requests().len() {
             0 | 1 => selected.await,
