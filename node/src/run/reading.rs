@@ -83,8 +83,7 @@ impl Start {
         );
         let shipping = blocks.shipping().cloned();
         let why_old = Box::new(move || shipping.as_ref()?.listings().why_disk_is_old());
-        let replica = replica.labeled(&self.config);
-        Arc::new(replica.hiding(Arc::new(ClusterViews(cluster.clone()))).unless_old(why_old))
+        Arc::new(replica.on(&self.config, Arc::new(ClusterViews(cluster.clone())), why_old))
     }
 
     pub(super) fn ruler(&self, edges: &Edges, ingester: Option<Arc<Ingester>>) -> Arc<Ruler> {

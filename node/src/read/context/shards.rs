@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::NodeId;
 use proto::ids::is_outside_key;
 use serde::{Deserialize, Serialize};
+use storage::PackedSeries;
 use storage::shards::{ShardFilter, Shards};
-use storage::{PackedSeries, Selection};
 
 use super::{Completeness, LabelRules, ReadError};
 use crate::codes::Code;
@@ -46,12 +46,6 @@ impl Sharded {
         Sharded { filter: ShardFilter::new(shards, cluster_seed), copies, empty }
     }
 
-    /// Fails if the selection reads a merged block in place of local blocks. That block gives its
-    /// series other labels, and nodes learn of it at different times.
-    pub(crate) fn check_selection(&self, selection: &Selection) -> Result<(), ReadError> {
-        if selection.except_blocks.is_empty() { Ok(()) } else { Err(may_merge()) }
-    }
-
     /// Fails if a series may show with the same labels as a series with another shard key.
     pub(crate) fn check_labels(
         &self,
@@ -82,7 +76,7 @@ fn merges(name: &str, value: &str, tenant: &str, rules: &LabelRules) -> bool {
             || rules.external_labels.get(name).is_some_and(|external| external == value))
 }
 
-fn may_merge() -> ReadError {
+pub(crate) fn may_merge() -> ReadError {
     ReadError::Damaged(Code::SeriesMayMerge.tag(SERIES_MAY_MERGE))
 }
 

@@ -27,6 +27,7 @@ use tokio::time::Instant;
 use ulid::Ulid;
 
 use super::{SeriesResult, Stage, StringsResult};
+use crate::read::context::shards::may_merge;
 use crate::read::context::{
     BucketReader, BucketShare, Completeness, Fetched, LocalSeries, Notice, ReadContext, ReadError,
     TimeRange,
@@ -76,8 +77,9 @@ impl<'c> ReplicaSet<'c> {
         let own = self.context.selection_at(None, selection).into_owned();
         let slot = self.slot.clone();
         let counted_as = slot.costs().map(|_| self.sources.views.view().own);
-        if let Some(sharded) = &slot.sharded {
-            sharded.check_selection(selection)?;
+        // A merged block gives its series other labels, and nodes learn of it at different times.
+        if slot.sharded.is_some() && !selection.except_blocks.is_empty() {
+            return Err(may_merge());
         }
         let (sender, read) = oneshot::channel();
         let read = read.map(|sent| sent.unwrap_or(Ok(BTreeSet::new()))).shared();

@@ -37,6 +37,10 @@ impl<'m> ShardServer<'m> {
         (label != "receive_replica").then(|| ShardServer { shard: shard_of(value), label, value })
     }
 
+    fn at(self, ms: i64, has_marker: bool) -> ShardSpan<'m> {
+        ShardSpan { server: self, start_ms: ms, end_ms: ms, has_marker, step_ms: None }
+    }
+
     fn hidden_in(group: &'m PackedGroup) -> impl Iterator<Item = ShardServer<'m>> {
         group.hidden_labels().iter().filter_map(|(name, value)| ShardServer::of(name, value))
     }
@@ -57,15 +61,20 @@ struct ShardSpan<'m> {
     start_ms: i64,
     end_ms: i64,
     has_marker: bool,
+    /// The longest distance between its samples so far. It may be that of an hourly rule.
+    step_ms: Option<i64>,
 }
 
 impl ShardSpan<'_> {
     /// Takes in `next` if that continues it.
     fn absorbs(&mut self, next: &Self) -> bool {
-        let gap_ms = if self.has_marker { PARTNER_MS_MAX } else { HANDOVER_MS_MAX };
+        let gap_ms = self.step_ms.map_or(i64::MAX, |ms| ms.saturating_mul(2).max(HANDOVER_MS_MAX));
+        let gap_ms = if self.has_marker { PARTNER_MS_MAX } else { gap_ms };
         let continues = self.server.shard == next.server.shard
             && (self.start_ms..=self.end_ms.saturating_add(gap_ms)).contains(&next.start_ms);
         if continues && next.end_ms >= self.end_ms {
+            let step_ms = Some(next.start_ms.saturating_sub(self.end_ms)).filter(|ms| *ms > 0);
+            self.step_ms = self.step_ms.max(next.step_ms).max(step_ms);
             (self.end_ms, self.has_marker) = (next.end_ms, next.has_marker);
         }
         continues
@@ -73,10 +82,13 @@ impl ShardSpan<'_> {
 
     /// Whether the series merely moved from this shard to `next`, where it ends later.
     fn hands_over_to(&self, next: &Self) -> bool {
-        let is_long_over = next.end_ms.saturating_sub(self.end_ms) > HANDOVER_MS_MAX;
+        let later_ms = next.end_ms.saturating_sub(self.end_ms);
+        let is_long_over = later_ms > HANDOVER_MS_MAX;
+        // A shard that is removed writes no stale markers. Single samples never overlap.
+        let has_lasted = self.end_ms.saturating_sub(self.start_ms) > PARTNER_MS_MAX;
         match self.end_ms.saturating_sub(self.start_ms.max(next.start_ms)) {
-            // A shard that is removed writes no stale markers. Single samples never overlap.
-            ..0 if is_long_over || [self, next].iter().all(|it| it.start_ms < it.end_ms) => true,
+            ..0 if has_lasted || is_long_over => true,
+            ..=HANDOVER_MS_MAX if has_lasted && !self.has_marker => later_ms > PARTNER_MS_MAX,
             ..=HANDOVER_MS_MAX => self.has_marker && (is_long_over || !next.has_marker),
             _ => false,
         }
@@ -128,16 +140,16 @@ impl MergedSeries {
         let mut spans = Vec::new();
         let mut samples = Columns::default();
         for &(server, copy) in copies {
-            let at = |ms, has_marker| ShardSpan { server, start_ms: ms, end_ms: ms, has_marker };
             for chunk in self.chunks(copy).filter(|chunk| chunk.encoding != ENCODING_EXEMPLARS) {
                 samples.clear();
                 let is_near =
                     times.iter().any(|it| it.0 != server.shard && chunk.overlaps(it.1, it.2));
                 if is_near && decode(chunk, TimeRange::ALWAYS, &mut samples).is_ok() {
                     let each = samples.timestamps.iter().zip(&samples.values);
-                    spans.extend(each.map(|(ms, value)| at(*ms, proto::is_stale(*value))));
+                    spans.extend(each.map(|(ms, value)| server.at(*ms, proto::is_stale(*value))));
                 } else {
-                    spans.push(ShardSpan { end_ms: chunk.max_ms, ..at(chunk.min_ms, false) });
+                    spans
+                        .push(ShardSpan { end_ms: chunk.max_ms, ..server.at(chunk.min_ms, false) });
                 }
                 spans.dedup_by(|next, last| last.absorbs(next));
             }
@@ -187,6 +199,9 @@ mod tests {
             ("k8s-0", "111x          111", "    111111111x", false),
             ("k8s-0", "111x    111", "    111x", false),
             ("k8s-0", "111x   11111111111", "   111111111111111", true),
+            ("k8s-0", "1111          111", "    1111111111", false),
+            ("k8s-0", "11111", "   111111", false),
+            ("k8s-0", "1               1               1", "        1               1", true),
             ("k8s-shard-1-1", "1111", "1111", false),
             ("", "1111", "1111", false),
         ] {

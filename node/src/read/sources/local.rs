@@ -78,19 +78,10 @@ impl StorageReplica {
         }
     }
 
-    /// Makes responses count as incomplete while `why_old` returns a reason.
-    pub(crate) fn unless_old(self, why_old: WhyOld) -> StorageReplica {
-        StorageReplica { why_old, ..self }
-    }
-
-    /// Omits deleted series from head pages. For all other reads, the pipeline hides them.
-    pub(crate) fn hiding(self, views: Arc<dyn Views>) -> StorageReplica {
-        StorageReplica { views: Some(views), ..self }
-    }
-
-    /// Gives it the labels of [`shown_labels`].
-    pub(crate) fn labeled(self, config: &NodeConfig) -> StorageReplica {
-        StorageReplica { external_labels: shown_labels(config), ..self }
+    /// Gives it the labels of [`shown_labels`], and omits deleted series from head pages. For all
+    /// other reads, the pipeline hides them. Responses are incomplete while `why_old` has a reason.
+    pub(crate) fn on(self, config: &NodeConfig, views: Arc<dyn Views>, why_old: WhyOld) -> Self {
+        Self { external_labels: shown_labels(config), views: Some(views), why_old, ..self }
     }
 
     /// Reads the head first, so samples that move to a block meanwhile are found twice, not missed.
