@@ -135,8 +135,10 @@ fn trim_windows(
         };
         let (max, mut counter) = (slice(parts.max)?, slice(parts.counter)?);
         let [count, sum, min] = [slice(parts.count)?, slice(parts.sum)?, slice(parts.min)?];
+        let start_ms = side[0].0;
+        let is_cutoff = deleted.covers(i64::MIN, start_ms.saturating_sub(1));
         let first =
-            FirstWindow { start_ms: side[0].0, count: &count, sum: &sum, min: &min, max: &max };
+            FirstWindow { start_ms, is_cutoff, count: &count, sum: &sum, min: &min, max: &max };
         let estimate = if is_first { None } else { first.estimate(&parts, &counter) };
         let (estimate, above_max) = estimate.unzip();
         close_counter(&mut counter, &max, above_max.unwrap_or(0.0), [is_first, is_last]);
@@ -156,6 +158,8 @@ fn trim_windows(
 /// The aggregates of a chunk's first window, after the windows before it were removed.
 struct FirstWindow<'w> {
     start_ms: i64,
+    /// Whether all earlier samples of the series are deleted.
+    is_cutoff: bool,
     count: &'w [(i64, Value)],
     sum: &'w [(i64, Value)],
     min: &'w [(i64, Value)],
@@ -202,7 +206,7 @@ impl FirstWindow<'_> {
                     && last.counter_reset_hint != CounterResetHint::Gauge =>
             {
                 let (_, Value::Histogram(sum)) = self.sum.first()? else { return None };
-                let first = first_histogram(before, last, sum, count)?;
+                let first = first_histogram(before, last, sum, count, self.is_cutoff)?;
                 (Value::Histogram(first.into()), 0.0)
             }
             _ => return None,
@@ -217,6 +221,7 @@ fn first_histogram(
     last: &FloatHistogram,
     sum: &FloatHistogram,
     count: f64,
+    is_cutoff: bool,
 ) -> Option<FloatHistogram> {
     let mut increase = last.clone();
     increase.subtract(before).ok()?;
@@ -227,7 +232,12 @@ fn first_histogram(
     since_mean.scale(1.0 / count);
     // At a steady rate the factor is 2. `before` may have been deleted because it was too low, and
     // the mean is never below the first sample.
-    let is_plausible = increase.count <= 3.0 * since_mean.count;
+    let mut most = since_mean.clone();
+    most.scale(3.0);
+    most.counter_reset_hint = CounterResetHint::Unknown;
+    // One bucket that begins below the samples before the deleted range would look like a reset.
+    let is_plausible =
+        increase.count <= most.count && (is_cutoff || !most.is_reset_after(&increase));
     let mut first = last.clone();
     first.subtract(if is_plausible { &increase } else { &since_mean }).ok()?;
     first.counter_reset_hint = last.counter_reset_hint;

@@ -125,6 +125,24 @@ fn a_deleted_dip_of_a_histogram_adds_no_increase() {
 }
 
 #[test]
+fn a_deleted_dip_of_an_idle_bucket_leaves_no_reset() {
+    let mut writer = ChunkWriter::default();
+    for ms in 0..100 {
+        let zero_count = if (25..40).contains(&ms) { 999.0 } else { 1_000.0 };
+        let busy = 50.0 * ms as f64;
+        let positive = proto::histogram::Buckets::contiguous(0, vec![busy]).unwrap();
+        let count = zero_count + busy;
+        let histogram = FloatHistogram { count, zero_count, positive, ..FloatHistogram::default() };
+        writer.push(ms, &Value::Histogram(histogram.into()));
+    }
+    let chunks = downsample(&writer.finish(), RESOLUTION_MS).unwrap();
+    let trimmed = trim(chunks, &times(&[(20, 19)]), RESOLUTION_MS).unwrap();
+    let counter = Aggregates::of(trimmed[1].view()).unwrap().counter.unwrap();
+    let first = samples_of(counter).unwrap().remove(0);
+    assert!(matches!(&first, (40, Value::Histogram(it)) if it.zero_count == 1_000.0), "{first:?}");
+}
+
+#[test]
 fn a_reset_just_after_a_cutoff_adds_no_increase() {
     let value = |ms: i64| Value::Float(if ms < 45 { 1e6 + ms as f64 } else { (ms - 44) as f64 });
     let [found, expected] = counters_after_cutoff(value).map(|it| it[it.len() - 2].1 - it[0].1);
