@@ -95,6 +95,8 @@ enum Work {
     /// `proofs` make up for the blocks.
     Mark {
         reason: Reason,
+        /// Whether they have expired because their retention was shortened.
+        is_cut_off: bool,
         proofs: Vec<Ulid>,
     },
     Delete {

@@ -170,6 +170,11 @@ impl BucketIndex {
         self.listed.lock().0.clone()
     }
 
+    /// A tenant whose shortened retention hides selected blocks that are not deleted yet.
+    pub fn cut_off_tenant(&self, selection: &Selection) -> Option<TenantName> {
+        self.state.lock().cut_off_tenant(selection).cloned()
+    }
+
     /// Damaged blocks that are `wanted` and may have samples of a selection. If there are any, an
     /// answer to the selection may lack samples. Call it after the selection, which may find more
     /// of them.

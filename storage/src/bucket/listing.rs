@@ -84,6 +84,9 @@ pub struct ListedBlock {
     /// Why it was marked, if granary did that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) own_mark: Option<Reason>,
+    /// Whether it has expired because its retention was shortened.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_cut_off: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) no_compact: Option<NoCompact>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -121,6 +124,7 @@ impl ListedBlock {
             segments: segments.collect(),
             marked_s: None,
             own_mark: None,
+            is_cut_off: false,
             no_compact: None,
             no_downsample: false,
             is_held: false,
@@ -373,6 +377,7 @@ async fn read(bucket: &Bucket, unread: Unread) -> Result<Option<ListedBlock>, St
     }
     block.marked_s = mark.map(|mark| mark.time_s);
     block.own_mark = mark.and_then(|mark| mark.reason);
+    block.is_cut_off = mark.is_some_and(|mark| mark.is_cut_off);
     block.no_downsample = sizes.contains_key(NO_DOWNSAMPLE_FILE);
     block.no_compact = None;
     block.is_held = false;

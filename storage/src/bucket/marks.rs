@@ -55,6 +55,8 @@ pub(super) struct Mark {
     pub(super) time_s: i64,
     /// `None` if it is not granary's.
     pub(super) reason: Option<Reason>,
+    /// Whether the block has expired because its retention was shortened, perhaps by a typo.
+    pub(super) is_cut_off: bool,
 }
 
 /// `None` if the file is gone, or is no JSON.
@@ -83,7 +85,8 @@ pub(super) async fn deletion_mark(
     let Some(mark) = fetch(store, ulid, DELETION_MARK_FILE).await? else { return Ok(None) };
     let mut reasons = [Reason::Replaced, Reason::Expired].into_iter();
     let reason = reasons.find(|reason| mark["details"] == reason.details());
-    Ok(mark["deletion_time"].as_i64().map(|time_s| Mark { time_s, reason }))
+    let is_cut_off = mark["cut_off"] == true;
+    Ok(mark["deletion_time"].as_i64().map(|time_s| Mark { time_s, reason, is_cut_off }))
 }
 
 /// Marks a block for deletion, unless it has a mark: a second one would begin the delay anew.
@@ -91,13 +94,18 @@ pub(super) async fn mark(
     store: &dyn ObjectStore,
     ulid: Ulid,
     reason: Reason,
+    is_cut_off: bool,
     tenant: &str,
     now_ms: i64,
 ) -> Result<(), StorageError> {
     if deletion_mark(store, ulid).await?.is_some() {
         return Ok(());
     }
-    mark_with_tenant(store, ulid, reason.details(), tenant, now_ms).await
+    let mut mark = mark_json(ulid, reason.details(), tenant, now_ms);
+    if is_cut_off {
+        mark["cut_off"] = true.into();
+    }
+    put(store, &object_path(ulid, DELETION_MARK_FILE), Bytes::from(mark.to_string())).await
 }
 
 /// Writes a deletion mark that also names the tenant: the mark outlasts the meta.
@@ -108,14 +116,18 @@ pub(super) async fn mark_with_tenant(
     tenant: &str,
     now_ms: i64,
 ) -> Result<(), StorageError> {
-    let mark = serde_json::json!({
+    let mark = mark_json(ulid, details, tenant, now_ms);
+    put(store, &object_path(ulid, DELETION_MARK_FILE), Bytes::from(mark.to_string())).await
+}
+
+fn mark_json(ulid: Ulid, details: &str, tenant: &str, now_ms: i64) -> Value {
+    serde_json::json!({
         "id": ulid.to_string(),
         "version": 1,
         "details": details,
         "deletion_time": now_ms.div_euclid(1_000),
         "tenant": tenant,
-    });
-    put(store, &object_path(ulid, DELETION_MARK_FILE), Bytes::from(mark.to_string())).await
+    })
 }
 
 /// Takes a deletion mark back, if it is granary's.

@@ -109,6 +109,8 @@ pub(super) struct ReadableBlocks {
     pub(super) split: BTreeSet<Ulid>,
     /// Blocks that have left the bucket by accident.
     pub(super) vanished: Vec<Readable>,
+    /// Blocks that a shortened retention has expired, and whose samples no other block has.
+    pub(super) cut_off: Vec<Readable>,
     /// Number of blocks that are left out: no external label gives them a tenant.
     pub(super) foreign: usize,
     pub(super) damaged: DamagedBlocks,
@@ -189,7 +191,28 @@ impl ReadableBlocks {
         let blocks = by_stream(all.blocks.values().chain(&all.vanished));
         all.split = blocks.flat_map(|blocks| split_blocks(blocks.into_iter())).collect();
         all.find_merged();
+        all.find_cut_off(listing);
         all
+    }
+
+    /// A tenant that lacks selected samples until its shortened retention is corrected.
+    pub(super) fn cut_off_tenant(&self, selection: &Selection) -> Option<&TenantName> {
+        self.cut_off.iter().find(|it| it.may_have(selection)).map(|it| &it.tenant)
+    }
+
+    fn find_cut_off(&mut self, listing: &Listing) {
+        let mut marked = listing.blocks.values().filter(|block| block.is_cut_off).peekable();
+        if marked.peek().is_none() {
+            return;
+        }
+        let kept = BTreeSet::from_iter(self.blocks.values().flat_map(|it| &it.block.sources));
+        for block in marked.filter(|block| !block.sources.iter().all(|it| kept.contains(it))) {
+            let tenant = tenant_of(block, &self.options);
+            let tenant = tenant.filter(|tenant| !self.deleted.has(tenant, block, &self.options));
+            let readable =
+                tenant.map(|tenant| Readable { block: block.clone(), tenant, stream: 0 });
+            self.cut_off.extend(readable);
+        }
     }
 
     /// The block with the samples of `ulid`: that block, or the one that a compactor made of it.

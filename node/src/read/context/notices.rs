@@ -60,6 +60,8 @@ pub(crate) enum Notice {
     NotRestored { cluster: String },
     /// A shortened retention rule hides samples, and can still be withdrawn.
     PendingCutoff { tenant: String },
+    /// A shortened retention has expired whole blocks, which are not deleted yet.
+    BlocksCutOff { tenant: String },
 }
 
 /// Who reads. The order is that of the columns of [`effects`].
@@ -123,6 +125,7 @@ fn effects(notice: &Notice) -> [NoticeEffect; 10] {
         // The ruler waits for a switch itself. Federation sends each sample with its time.
         Switching =>                [Warn, Fail, No,   Warn, Warn, Fail, No,   Warn, Fail, No],
         PendingCutoff { .. } =>     [Warn, Fix,  Fix,  Fix,  Fix,  Fix,  Fix,  Warn, Fix,  Fix],
+        BlocksCutOff { .. } =>      [Warn, Fail, Fail, Warn, Warn, Fail, No,   Warn, Fail, No],
         // These are guesses about the senders. Each series has the samples that were sent.
         NotDeduplicated { .. } =>   [Warn, Warn, No,   No,   No,   No,   No,   No,   No,   No],
         InterleavedSenders =>       [Warn, Warn, Warn, Warn, No,   No,   No,   No,   No,   No],
@@ -249,6 +252,11 @@ impl fmt::Display for Notice {
                 f,
                 "older samples are hidden: the retention rules of tenant {tenant} were shortened. \
                  `granary status` shows until when correcting them brings the samples back"
+            ),
+            Notice::BlocksCutOff { tenant } => write!(
+                f,
+                "older samples are missing: the retention of tenant {tenant} was shortened. Raise \
+                 it to bring them back, or run `granary retention apply` to delete them now"
             ),
         }
     }

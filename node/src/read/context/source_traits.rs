@@ -334,6 +334,10 @@ pub trait BucketReader: Send + Sync {
     fn unrestored_cluster(&self) -> Option<String> {
         None
     }
+    /// A tenant whose shortened retention hides selected blocks that are not deleted yet.
+    fn cut_off_tenant(&self, _selection: &Selection) -> Option<TenantName> {
+        None
+    }
     /// The pool on which to poll a read of this share, if the read may use much CPU.
     fn pool(&self, _selection: &Selection, _share: BucketShare) -> Option<Blocking> {
         None

@@ -46,14 +46,14 @@ impl Stage for FromReplicas {
         let mut parts = Vec::from_iter(parts.into_iter().flatten());
         // A source that ignores the selection must not show another tenant's series.
         parts.iter_mut().for_each(|it| it.retain_tenants(|tenant| selection.takes_tenant(tenant)));
-        notices.extend(set.due_restore());
+        notices.extend(set.notices_of_bucket(&selection));
         Ok(Fetched { parts, notices })
     }
 
     async fn strings(&self, context: &ReadContext, name: &str, of: &Selection) -> StringsResult {
         let set = ReplicaSet::of(context);
         let mut fetched = set.strings(name, &set.without_mixed_sources(of)).await?;
-        fetched.notices.extend(set.due_restore());
+        fetched.notices.extend(set.notices_of_bucket(of));
         Ok(fetched)
     }
 }
@@ -68,9 +68,13 @@ impl<'c> ReplicaSet<'c> {
         }
     }
 
-    /// This holds for any read, also for one that finds nothing.
-    fn due_restore(&self) -> Option<Notice> {
-        Some(Notice::NotRestored { cluster: self.sources.bucket.as_ref()?.unrestored_cluster()? })
+    /// These hold even for a read that finds nothing.
+    fn notices_of_bucket(&self, selection: &Selection) -> impl Iterator<Item = Notice> + use<> {
+        let bucket = self.sources.bucket.as_ref();
+        let cluster = bucket.and_then(|it| it.unrestored_cluster());
+        let tenant = bucket.and_then(|it| it.cut_off_tenant(selection));
+        let cut_off = tenant.map(|it| Notice::BlocksCutOff { tenant: it.as_str().to_owned() });
+        cluster.map(|cluster| Notice::NotRestored { cluster }).into_iter().chain(cut_off)
     }
 
     async fn series(&self, selection: &Selection) -> Result<Fetched<Vec<PackedSeries>>, ReadError> {

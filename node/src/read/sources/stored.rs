@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use journal::Blocking;
+use proto::TenantName;
 use storage::bucket::{BucketIndex, ListedBlock};
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
@@ -109,6 +110,10 @@ impl BucketReader for StoredBlocks {
 
     fn unrestored_cluster(&self) -> Option<String> {
         self.standing.as_ref()?.unrestored_cluster()
+    }
+
+    fn cut_off_tenant(&self, selection: &Selection) -> Option<TenantName> {
+        self.index.cut_off_tenant(selection)
     }
 
     fn pool(&self, selection: &Selection, share: BucketShare) -> Option<Blocking> {

@@ -80,6 +80,7 @@ fn row(condition: Condition) -> [Cell; Route::ALL.len()] {
         FinalCutoff =>        [H, H, H, H,  H, H,   H, H, H, H, H,   O, O, O, H, O, O, H, O],
         DailyCutoff =>        [H, H, H, H,  H, H,   H, H, H, H, H,   O, O, O, H, O, O, H, O],
         PendingCutoff =>      [B, B, B, O,  O, O,   O, O, O, B, O,   O, O, O, B, O, O, B, O],
+        BlocksCutOff =>       [W, W, W, F,  F, W,   W, F, O, W, F,   W, W, W, W, W, W, W, O],
         AccessPolicy =>       [H, H, H, H,  H, H,   H, H, H, H, H,   H, H, H, H, H, H, H, H],
         SentTenantLabel =>    [R, R, R, R,  O, O,   O, R, R, R, R,   R, R, R, R, R, R, R, R],
         NamesMetric =>        [C, C, C, C,  C, C,   O, C, C, C, C,   C, C, C, C, C, C, C, O],
@@ -129,6 +130,7 @@ fn condition_of(notice: &Notice) -> Condition {
         Notice::SplitByTenant { .. } => Condition::SplitByTenant,
         Notice::NotRestored { .. } => Condition::NotRestored,
         Notice::PendingCutoff { .. } => Condition::PendingCutoff,
+        Notice::BlocksCutOff { .. } => Condition::BlocksCutOff,
     }
 }
 

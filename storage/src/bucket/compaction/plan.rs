@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ulid::Ulid;
 
 use super::family::{Family, Member, families};
+use super::retention::is_cut_off;
 use super::{DOWNSAMPLED_MS, ERASE, Erasure, HOUR_MS, Job, Output, Retention, Rules, Work};
 use crate::block::{is_tagged, is_tagged_as_import};
 use crate::bucket::Listing;
@@ -120,7 +121,16 @@ impl<'p, 'a> Planner<'p, 'a> {
             let work = match (block.marked_s, cause) {
                 (_, Some((_, proofs))) if is_confirmed => Work::DeleteConfirmed { proofs },
                 (Some(_), Some((Reason::Expired, _))) if keeps_expired => continue,
-                (None, Some((reason, proofs))) => Work::Mark { reason, proofs },
+                (None, Some((reason, proofs))) => {
+                    let is_cut_off = reason == Reason::Expired
+                        && is_cut_off(
+                            block,
+                            self.retention,
+                            self.rules.range_ms,
+                            self.rules.now_ms,
+                        );
+                    Work::Mark { reason, is_cut_off, proofs }
+                }
                 (None, None) => {
                     kept.extend(block.is_reliable().then_some(member));
                     continue;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use proto::TenantName;
 use ulid::Ulid;
 
+pub(super) use self::survey::is_cut_off;
 use super::{DOWNSAMPLED_MS, Rules};
 use crate::block::BlockMeta;
 use crate::bucket::Listing;

@@ -63,7 +63,7 @@ pub async fn run_erasing(
     let store = context.bucket.store().as_ref();
     match &job.work {
         Work::Write(output) => return write(job, output, context, tombstones).await,
-        Work::Mark { reason, proofs } => {
+        Work::Mark { reason, is_cut_off, proofs } => {
             let mut proofs = proofs.as_slice();
             if journal::planted!("mark-before-read-back") {
                 proofs = &[];
@@ -72,7 +72,8 @@ pub async fn run_erasing(
             for ulid in &job.blocks {
                 // A mark must not make a folder for a block that another node has deleted.
                 if files_of(&context.bucket, *ulid).await?.contains_key(META_FILE) {
-                    mark(store, *ulid, *reason, &job.tenant, context.rules.now_ms).await?;
+                    let now_ms = context.rules.now_ms;
+                    mark(store, *ulid, *reason, *is_cut_off, &job.tenant, now_ms).await?;
                 }
             }
         }
@@ -198,7 +199,8 @@ async fn delete_confirmed(
     let mut outcome = Ok(());
     for ulid in &job.blocks {
         // The mark lets `clean` finish an interrupted deletion.
-        let marked = mark(store, *ulid, Reason::Expired, &job.tenant, context.rules.now_ms).await;
+        let marked =
+            mark(store, *ulid, Reason::Expired, false, &job.tenant, context.rules.now_ms).await;
         outcome = outcome.and(match marked {
             Ok(()) => delete_block(store, *ulid).await,
             Err(_) => delete_unmarked(store, *ulid).await,

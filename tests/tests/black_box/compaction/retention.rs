@@ -153,6 +153,14 @@ fn a_typo_in_a_retention_is_reported_and_waits_for_the_longest_delete_delay() {
         let bytes = metrics.lines().find_map(|line| line.strip_prefix(name));
         assert!(bytes.is_some_and(|bytes| bytes != "0"), "{name}{bytes:?}");
     }
+    wait_for("a warning", LIMIT, || {
+        let warnings = history.ask(node, 0)?.warnings;
+        let is_named = warnings.iter().any(|it| it.contains("retention of tenant a was shortened"));
+        is_named.then_some(()).ok_or(format!("{warnings:?}"))
+    });
+
+    std::fs::write(&limits, good).unwrap();
+    wait_for("the history", LIMIT, || history.ask(node, 0)?.complete());
 }
 
 #[test]

@@ -63,6 +63,7 @@ listed! {
         DailyCutoff,
         /// That of a shortened retention, which can still be withdrawn.
         PendingCutoff,
+        BlocksCutOff,
         AccessPolicy,
         SentTenantLabel,
         NamesMetric,
@@ -267,6 +268,10 @@ impl BucketReader for EmptyBucket {
 
     fn unrestored_cluster(&self) -> Option<String> {
         (self.0 == Condition::NotRestored).then(|| "lost".to_owned())
+    }
+
+    fn cut_off_tenant(&self, _: &Selection) -> Option<TenantName> {
+        (self.0 == Condition::BlocksCutOff).then(tenant)
     }
 
     async fn select(&self, _: &Selection, _: BucketShare, _: &BTreeSet<Ulid>) -> Selected {

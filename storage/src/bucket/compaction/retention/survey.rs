@@ -27,7 +27,12 @@ fn bytes_of(block: &ListedBlock) -> u64 {
 }
 
 /// Whether a mark of this time is too late for a block that has simply aged out.
-fn is_cut_off(block: &ListedBlock, retention: Retention, range_ms: i64, marked_ms: i64) -> bool {
+pub(in crate::bucket::compaction) fn is_cut_off(
+    block: &ListedBlock,
+    retention: Retention,
+    range_ms: i64,
+    marked_ms: i64,
+) -> bool {
     // An expired block waits until its range is closed and downsampled.
     let expiry_ms = block.max_time.saturating_add(retention.of(block.resolution_ms));
     let mut coarser = retention.still_kept(block.resolution_ms, block.max_time, expiry_ms);
