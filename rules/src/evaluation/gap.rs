@@ -86,7 +86,9 @@ impl Raising<'_> {
             alerts.iter_mut().filter(|(_, it)| !late.is_empty() && it.resolved_ms.is_none());
         let mut late = LateInputs::new(self.rule, late);
         for (labels, alert) in active {
-            if late.concern(labels, i64::MIN..=self.time_ms - OUTDATED_MS) {
+            // If samples were missing when it began, that may be its very cause.
+            let due_ms = alert.active_ms.max(self.time_ms - OUTDATED_MS);
+            if late.concern(labels, i64::MIN..=due_ms) {
                 alert
                     .annotations
                     .entry(OUTDATED_NAME.to_owned())

@@ -97,6 +97,18 @@ fn an_alert_that_fires_on_the_last_value_of_a_silent_sender_says_so() {
 }
 
 #[test]
+fn an_alert_that_begins_while_its_samples_are_overdue_says_so_at_once() {
+    let group = group("{alert: LowRate, expr: x}");
+    let source = Fake {
+        results: |_: &str, time_ms: i64| Vec::from_iter((time_ms >= 60_000).then(|| labels("{}"))),
+        late: vec![(labels("x"), 45_000)],
+    };
+    let state = evaluated(&group, 0, &source, &[30, 60]);
+    let warned = state.alerts().values().map(|it| it.annotations.contains_key("granary_warning"));
+    assert_eq!(Vec::from_iter(warned), [true]);
+}
+
+#[test]
 fn a_series_that_ended_before_an_alert_began_does_not_hold_it() {
     let group = group("{alert: Busy, expr: x}");
     for (due_ms, kept) in [(5_000, &[][..]), (25_000, &["a"])] {
