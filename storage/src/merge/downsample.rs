@@ -1,13 +1,13 @@
 //! Downsamples the raw chunks of one series to Thanos' chunks of [`Aggregates`].
 //!
 //! A window's values have the time of its last millisecond, but none is later than the chunk's
-//! last raw sample. A chunk ends with a window, unless the next sample does not fit in or follows
-//! an outage: then both chunks have a part of that window.
+//! last raw sample. A chunk ends with a window, unless the next sample does not fit in, or follows
+//! a stale marker or an outage: then both chunks have a part of that window.
 
 use std::sync::Arc;
 
 use proto::histogram::{CounterResetHint, FloatHistogram};
-use proto::leveled;
+use proto::{is_stale, leveled};
 
 use crate::StorageError;
 use crate::chunk::two_senders::is_false_reset;
@@ -36,18 +36,24 @@ pub(crate) fn downsample(chunks: &[Chunk], resolution_ms: i64) -> Result<Vec<Chu
     let mut output = Output { resolution_ms, ..Output::default() };
     let mut times_ms = Vec::new();
     let mut values = Vec::new();
+    let mut has_ended = false;
     for chunk in chunks {
         // The end of the previous chunk shows the scrape interval.
         times_ms.drain(..times_ms.len().saturating_sub(3));
         let first = times_ms.len();
-        for_each_sample(chunk, |time_ms, value| {
-            if times_ms.last() < Some(&time_ms) && !matches!(value, Value::Float(v) if v.is_nan()) {
+        for_each_sample(chunk, |time_ms, value| match value {
+            _ if times_ms.last() >= Some(&time_ms) => {}
+            Value::Float(value) if value.is_nan() => has_ended |= is_stale(value),
+            value => {
                 times_ms.push(time_ms);
-                values.push(value);
+                values.push((value, std::mem::take(&mut has_ended)));
             }
         })?;
-        for (at, value) in (first..).zip(values.drain(..)) {
+        for (at, (value, follows_marker)) in (first..).zip(values.drain(..)) {
             let counter = output.as_counter(&value, &times_ms, at);
+            if follows_marker {
+                output.end_chunk();
+            }
             output.push(times_ms[at], &value, counter);
         }
     }

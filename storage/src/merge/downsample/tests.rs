@@ -150,3 +150,14 @@ fn an_outage_ends_a_chunk_and_a_slow_series_has_none() {
         assert_eq!(Vec::from_iter(chunks.iter().map(|chunk| chunk.max_ms / 60_000)), ends);
     }
 }
+
+#[test]
+fn a_stale_marker_ends_a_chunk_so_that_readers_know_when_the_series_was_absent() {
+    let stale = f64::from_bits(proto::STALE_NAN_BITS);
+    let values = [1.0, 2.0, stale, 3.0, f64::NAN, 4.0, stale];
+    let samples = Vec::from_iter((0..).step_by(30_000).zip(values));
+    let raw = Vec::from_iter(samples.chunks(3).flat_map(|it| encode_floats(it.iter().copied())));
+    let chunks = downsample(&raw, 300_000).unwrap();
+    let each = chunks.iter().map(|it| (Aggregates::of(it.view()).unwrap().first_ms(), it.max_ms));
+    assert_eq!(Vec::from_iter(each), [(Some(0), 30_000), (Some(90_000), 150_000)]);
+}
