@@ -45,6 +45,8 @@ pub struct Plan {
     /// Leads to the expression that it evaluates: the whole query, or the inside of a subquery.
     root: Vec<usize>,
     is_piece: bool,
+    /// How many of each request's last matchers select its shard.
+    shard_matchers: usize,
     has_last_step: bool,
     /// The values of `start()` and `step()`. The grid of a piece may have others.
     pub(crate) start_ms: i64,
@@ -114,6 +116,7 @@ impl Plan {
             role: Role::Root(Vec::new()),
             root: Vec::new(),
             is_piece: false,
+            shard_matchers: 0,
             has_last_step: true,
             start_ms: grid.start_ms,
             step_ms: grid.step_ms,
@@ -137,6 +140,7 @@ impl Plan {
             grid: Grid { start_ms: self.grid.at(steps.start), count: steps.len(), ..self.grid },
             requests: Vec::new(),
             is_piece: true,
+            shard_matchers: 0,
             has_last_step: self.has_last_step && steps.end == self.grid.count,
             ..self.clone()
         };
@@ -159,6 +163,12 @@ impl Plan {
     /// Whether it reads only some of the query's input.
     pub fn is_piece(&self) -> bool {
         self.is_piece
+    }
+
+    /// The matchers that limit its requests to a share of the series.
+    pub fn shard_matchers(&self) -> &[Matcher] {
+        let all = self.requests.first().map_or(&[][..], |request| &request.matchers);
+        &all[all.len().saturating_sub(self.shard_matchers)..]
     }
 
     /// Whether its requests end where those of the whole query do.

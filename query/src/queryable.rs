@@ -147,8 +147,20 @@ pub trait SeriesBatch: Send + Sync {
     ) -> Result<(), SourceError>;
 
     /// [`read`](Self::read) for a function of a range selector. Returns the steps that are to be
-    /// computed from other samples than `columns`.
+    /// computed from other samples than `columns`, which may also have earlier ones than asked for.
     fn read_ranges(
+        &self,
+        index: usize,
+        ranges: &Ranges,
+        aggregate: Aggregate,
+        columns: &mut Columns,
+    ) -> Result<Vec<Substitute>, SourceError> {
+        self.read(index, ranges.start_ms, ranges.end_ms, aggregate, columns)?;
+        Ok(Vec::new())
+    }
+
+    /// The same for an instant selector. `ranges` has the lookback of each step.
+    fn read_latest(
         &self,
         index: usize,
         ranges: &Ranges,
@@ -181,6 +193,11 @@ pub struct Ranges {
 }
 
 impl Ranges {
+    /// A single range.
+    pub fn one(start_ms: i64, end_ms: i64) -> Ranges {
+        Ranges { start_ms, end_ms, steps: 1, ..Ranges::default() }
+    }
+
     /// The times of one step.
     #[inline]
     pub fn at(&self, step: usize) -> RangeInclusive<i64> {
@@ -211,6 +228,26 @@ pub struct Substitute {
     pub steps: Vec<Range<usize>>,
     /// At least the samples in the ranges of these steps.
     pub columns: Columns,
+    /// Whether the series is known to go on beyond the start of these ranges, and beyond their end.
+    /// `rate` then extrapolates all the way there, however uneven the distances of its samples are.
+    pub continues: [bool; 2],
+}
+
+impl Substitute {
+    /// Leaves in `columns` the samples of a single range, as its `substitutes` say.
+    pub fn apply_to_one(mut substitutes: Vec<Substitute>, range: &Ranges, columns: &mut Columns) {
+        if let Some(last) = substitutes.pop() {
+            *columns = last.columns;
+        }
+        let is_early = |at: &usize| {
+            columns.timestamps[*at].saturating_add(columns.resolution_ms(*at)) < range.start_ms
+        };
+        let early = (0..columns.len()).take_while(is_early).count();
+        if early > 0 {
+            *columns = columns.split_off(early);
+        }
+        columns.split_off(columns.timestamps.partition_point(|ms| *ms <= range.end_ms));
+    }
 }
 
 /// The samples of one series. `timestamps` and `values` have the same length. The other columns may

@@ -93,6 +93,7 @@ impl Run<'_> {
             windows: self.range_windows(range, grid)?,
             grid,
             params: self.window_params(function, args, grid)?,
+            continues: [false; 2],
         };
         if let ExprKind::Range { selector, .. } = &range.without_parens().kind {
             return self.window_of_selector(&call, args, selector, sink);
@@ -315,6 +316,12 @@ pub(super) fn compute_window(
     scratch: &mut Scratch,
     out: Output<'_>,
 ) -> bool {
+    if call.continues != scratch.continues {
+        // The functions that extrapolate have no parameters.
+        let params = [Scalar::Constant(0.0), Scalar::Constant(0.0)];
+        let call = Call { continues: scratch.continues, params, ..*call };
+        return compute_window(&call, columns, scratch, out);
+    }
     let Output { values, histograms, notes } = out;
     let tail = downsampled::concerns(call, columns).then(|| downsampled::raw_tail(columns));
     let plain = tail.as_ref().unwrap_or(columns);

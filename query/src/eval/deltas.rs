@@ -30,7 +30,7 @@ pub(super) fn compute(call: &Call, columns: &Columns, scratch: &mut Scratch, out
     }
     let Output { values, histograms, notes } = out;
     let params = [Scalar::Constant(0.0), Scalar::Constant(0.0)];
-    let sum = Call { function: Window::Sum, windows, grid: call.grid, params };
+    let sum = Call { function: Window::Sum, windows, params, ..*call };
     calls::compute_window(&sum, columns, scratch, Output { values, histograms, notes });
     if call.function == Window::Rate {
         let width = seconds(windows.width);

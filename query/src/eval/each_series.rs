@@ -272,15 +272,15 @@ impl Reader<'_> {
         columns.clear();
         let start_ms = self.windows.first_seen();
         let end_ms = self.windows.last_seen();
-        let mut substitutes = Vec::new();
-        if self.seen == Seen::Latest {
-            batch.read(index, start_ms, end_ms, self.aggregate, columns)?;
-        } else {
-            let Windows { step: step_ms, count: steps, .. } = *self.windows;
-            let interpolates = self.seen == Seen::Around;
-            let ranges = Ranges { start_ms, end_ms, step_ms, steps, interpolates };
-            substitutes = batch.read_ranges(index, &ranges, self.aggregate, columns)?;
-        }
+        let Windows { step: step_ms, count: steps, .. } = *self.windows;
+        let interpolates = self.seen == Seen::Around;
+        let ranges = Ranges { start_ms, end_ms, step_ms, steps, interpolates };
+        let mut substitutes = match self.seen {
+            Seen::Latest => batch.read_latest(index, &ranges, self.aggregate, columns)?,
+            Seen::All | Seen::Around => {
+                batch.read_ranges(index, &ranges, self.aggregate, columns)?
+            }
+        };
         self.prepare(columns)?;
         substitutes.iter_mut().try_for_each(|it| self.prepare(&mut it.columns))?;
         Ok(substitutes)
@@ -312,6 +312,10 @@ fn replace_steps(
     scratch: &mut Scratch,
     row: Output<'_>,
 ) -> bool {
+    // A scratch also remembers how far it has extrapolated.
+    if scratch.continues != substitute.continues {
+        *scratch = Scratch::continuing(substitute.continues);
+    }
     let mut values = vec![ABSENT; row.values.len()];
     let mut histograms = HistogramColumn::default();
     if !substitute.columns.is_empty() {

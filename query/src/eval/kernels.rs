@@ -33,6 +33,8 @@ pub(super) struct Call<'q> {
     pub grid: Grid,
     /// The scalar arguments, followed by zeros.
     pub params: [Scalar; 2],
+    /// See [`crate::queryable::Substitute::continues`].
+    pub continues: [bool; 2],
 }
 
 /// Memory that a call uses again for each series.
@@ -49,6 +51,14 @@ pub(super) struct Scratch {
     values: Vec<f64>,
     /// Indices of a monotone queue.
     queue: VecDeque<usize>,
+    /// It holds for all series that are computed with this memory.
+    pub(super) continues: [bool; 2],
+}
+
+impl Scratch {
+    pub(super) fn continuing(continues: [bool; 2]) -> Scratch {
+        Scratch { continues, ..Scratch::default() }
+    }
 }
 
 /// Fills `out` with the function's value at each step.

@@ -13,7 +13,7 @@ use crate::dictionary::PairId;
 use crate::error::QueryError;
 use crate::matrix::row_bytes;
 use crate::plan::Grid;
-use crate::queryable::Columns;
+use crate::queryable::{Columns, Ranges, Substitute};
 use crate::result::{RangeSeries, ResultValue};
 use crate::syntax::{Expr, ExprKind, Extension, Selector};
 
@@ -93,7 +93,13 @@ impl<'q> Run<'q> {
             for index in 0..batch.len() {
                 self.check_cancel()?;
                 columns.clear();
-                batch.read(index, start, end, aggregate, &mut columns)?;
+                if windows.reach.is_some() {
+                    batch.read(index, start, end, aggregate, &mut columns)?;
+                } else {
+                    let range = Ranges::one(start, end);
+                    let others = batch.read_ranges(index, &range, aggregate, &mut columns)?;
+                    Substitute::apply_to_one(others, &range, &mut columns);
+                }
                 remove_stale(&mut columns);
                 if self.plan.needs_statistics_only(selector) {
                     columns.histograms.keep_statistics();

@@ -126,6 +126,7 @@ impl Plan {
     pub(crate) fn shard(&self, matchers: &[Matcher]) -> Plan {
         let mut shard = self.clone();
         shard.requests.iter_mut().for_each(|request| request.matchers.extend_from_slice(matchers));
+        shard.shard_matchers += matchers.len();
         shard
     }
 

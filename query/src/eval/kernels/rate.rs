@@ -191,6 +191,7 @@ fn extent(call: &Call, columns: &Columns, step: usize, first: usize, last: usize
         first_ms: columns.timestamps[first],
         last_ms: columns.timestamps[last],
         samples: last - first + 1,
+        continues: call.continues,
         started_ms: None,
         counter: None,
     }
@@ -212,6 +213,8 @@ pub(in crate::eval) struct Extent {
     /// Time of the last sample.
     pub last_ms: i64,
     pub samples: usize,
+    /// Whether the series goes on beyond the start of the window, and beyond its end.
+    pub continues: [bool; 2],
     /// When the counter started, if that is known and within the window.
     pub started_ms: Option<i64>,
     /// Tells when a counter was zero.
@@ -249,9 +252,10 @@ impl Extent {
     fn to_ends(&self) -> ToEnds {
         let average =
             if self.samples > 1 { self.sampled() / (self.samples - 1) as f64 } else { 0.0 };
+        let [start, end] = self.continues.map(|it| if it { f64::INFINITY } else { average });
         ToEnds {
-            start: extrapolated_by(self.first_ms.saturating_sub(self.start_ms), average),
-            end: extrapolated_by(self.end_ms.saturating_sub(self.last_ms), average),
+            start: extrapolated_by(self.first_ms.saturating_sub(self.start_ms), start),
+            end: extrapolated_by(self.end_ms.saturating_sub(self.last_ms), end),
         }
     }
 

@@ -59,6 +59,7 @@ pub(super) fn extrapolated(
         first_ms: samples.time(0),
         last_ms: samples.time(last),
         samples: samples.len(),
+        continues: call.continues,
         started_ms: started,
         counter: if is_counter { counter_increase(&value, samples) } else { None },
     };
