@@ -55,6 +55,8 @@ pub(super) fn command() -> Command {
             .help("Go on if nodes or blocks are missing, or a restore is due"),
         switch(Arg::new("allow-downsampled").long("allow-downsampled"))
             .help("Export the mean of each window where raw samples are gone"),
+        switch(Arg::new("allow-false-resets").long("allow-false-resets"))
+            .help("Go on if the servers of an HA pair disagree on a counter"),
         switch(Arg::new("drop-stale-markers").long("drop-stale-markers"))
             .help("Leave out stale markers, which OpenMetrics cannot hold"),
         switch(Arg::new("drop-native-histograms").long("drop-native-histograms"))

@@ -2,26 +2,26 @@
 
 pub(super) mod pairs;
 mod placing;
+mod reading;
 mod shards;
 mod splits;
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
-use query::queryable::{Ranges, Substitute};
-use query::{Aggregate, Columns, Interner, PairId, Workers};
+use query::{Interner, PairId, Workers};
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
 use self::placing::{ITEM_SERIES, PlacedLabels, Placing, export, hash_of};
 use crate::read::context::LabelRules;
-use crate::read::context::{QuerySlot, ReadError};
-use crate::read::decode::downsampled::{Downsampled, ReadPurpose};
-use crate::read::decode::ha_pairs::ranges::read_by_range;
-use crate::read::decode::samples::{Replica, SampleSpec, read_replicas, read_wanted};
+use crate::read::context::{QuerySlot, ReadError, TimeRange};
+use crate::read::decode::downsampled::Downsampled;
+use crate::read::decode::ha_pairs::Server;
+use crate::read::decode::samples::Replica;
 
 /// Memory for one merged series (without labels and samples) and its row in the result.
 const SERIES_BYTES: usize = 192;
@@ -38,11 +38,17 @@ pub struct MergedSeries {
     further: Vec<CopyAt>,
     /// The label pair that marks a series as deltas, if any series has it.
     delta: Option<PairId>,
-    /// The ID of each server: the hash of its replica labels. Indexed by `CopyAt::dropped`.
-    servers: Vec<u64>,
-    /// Set if the series of HA pairs were compared.
-    pub survey: Option<pairs::PairSurvey>,
+    /// Indexed by `CopyAt::dropped`.
+    servers: Vec<Server>,
+    /// The replica labels of each of them.
+    server_labels: Vec<ServerLabels>,
+    /// Set if the rule for HA pairs needs them.
+    groups: Option<pairs::Groups>,
+    /// The tenants that store an HA pair once.
+    pub electing: BTreeSet<String>,
 }
+
+type ServerLabels = Vec<(String, String)>;
 
 struct SeriesEntry {
     /// End of its labels in [`MergedSeries::pairs`].
@@ -86,58 +92,15 @@ impl MergedSeries {
         &self.pairs[start..self.series[index].pairs_end]
     }
 
-    /// Appends the wanted samples of series `index`; see [`read_replicas`].
-    ///
-    /// # Errors
-    /// A chunk is damaged, or the query was canceled.
-    pub fn read(
-        &self,
-        index: usize,
-        wanted: &SampleSpec,
-        columns: &mut Columns,
-    ) -> Result<(), ReadError> {
-        self.read_for(index, wanted, ReadPurpose::Range, columns)
-    }
-
-    /// Like [`MergedSeries::read`], for any [`ReadPurpose`].
-    pub(super) fn read_for(
-        &self,
-        index: usize,
-        wanted: &SampleSpec,
-        reading: ReadPurpose,
-        columns: &mut Columns,
-    ) -> Result<(), ReadError> {
-        let series = &self.series[index];
-        let mut wanted = *wanted;
-        if wanted.aggregate == Aggregate::Counter && self.is_delta(index) {
-            wanted.aggregate = Aggregate::Sum;
-        }
-        if let Some(survey) = self.survey.as_ref().filter(|_| self.is_comparable(index)) {
-            return self.read_surveyed(survey, index, &wanted, columns);
-        }
-        if series.further.is_empty() && self.group(series.first).resolution_ms() == 0 {
-            return read_wanted(self.chunks(series.first), &wanted, &self.slot, columns);
-        }
-        read_replicas(&self.replicas(index), &wanted, reading, &self.slot, columns)
-    }
-
-    /// Reads a series for a range function; see [`read_by_range`]. `columns` must be empty.
-    pub(super) fn read_ranges(
-        &self,
-        index: usize,
-        wanted: &SampleSpec,
-        ranges: &Ranges,
-        columns: &mut Columns,
-    ) -> Result<Vec<Substitute>, ReadError> {
-        if self.has_several_servers(index) && self.is_comparable(index) {
-            return read_by_range(self.replicas(index), wanted, ranges, &self.slot, columns);
-        }
-        let reading = if ranges.interpolates { ReadPurpose::Rate } else { ReadPurpose::Range };
-        self.read_for(index, wanted, reading, columns).map(|()| Vec::new())
-    }
-
-    fn has_several_servers(&self, index: usize) -> bool {
-        self.copies(index).any(|copy| copy.dropped != self.series[index].first.dropped)
+    /// Whether a series has only chunks outside of these times, which were read for their margin.
+    pub fn is_outside(&self, index: usize, times: TimeRange) -> bool {
+        let each = self.copies(index).flat_map(|copy| {
+            let window_ms = self.group(copy).resolution_ms();
+            let start_ms = times.start_ms.saturating_sub(window_ms);
+            let end_ms = times.end_ms.saturating_add(window_ms);
+            self.chunks(copy).map(move |chunk| chunk.overlaps(start_ms, end_ms))
+        });
+        each.max() == Some(false)
     }
 
     pub fn is_delta(&self, index: usize) -> bool {
@@ -184,6 +147,10 @@ impl MergedSeries {
 
     fn chunks(&self, copy: CopyAt) -> impl Iterator<Item = ChunkView<'_>> {
         self.group(copy).chunks(copy.index as usize)
+    }
+
+    fn server_of(&self, copy: CopyAt) -> Server {
+        self.servers[copy.dropped as usize]
     }
 
     fn group(&self, copy: CopyAt) -> &PackedGroup {
@@ -249,8 +216,9 @@ pub fn merge(
     })?;
     slot.note(merge.split_series(&parts, rules, names));
     let Merger { mut merged, further, dropped, .. } = merge;
-    let (ranks, servers) = ranks(&dropped, names);
-    merged.servers = servers;
+    let (ranks, labels) = ranks(&dropped, names);
+    merged.servers = (0..).zip(&labels).map(|(order, own)| shards::server(order, own)).collect();
+    merged.server_labels = labels;
     merged.put_further(further, &ranks);
     merged.parts = parts;
     merged.delta = names.delta_pair();
@@ -370,20 +338,22 @@ impl MergedSeries {
 }
 
 /// Ranks the sets of dropped labels by name and value. Their IDs depend on the order in which the
-/// sources responded, and the result must not. Returns the rank for each ID, and the hash for each
-/// rank.
-fn ranks(dropped: &BTreeMap<Vec<PairId>, u32>, names: &Interner) -> (Vec<u32>, Vec<u64>) {
+/// sources responded, and the result must not. Returns the rank for each ID, and the labels for
+/// each rank.
+fn ranks(dropped: &BTreeMap<Vec<PairId>, u32>, names: &Interner) -> (Vec<u32>, Vec<ServerLabels>) {
     let mut order: Vec<(Vec<(&str, &str)>, u32)> = dropped
         .iter()
         .map(|(set, number)| (set.iter().map(|pair| names.pair(*pair)).collect(), *number))
         .collect();
     order.sort_unstable();
-    let hashes = Vec::from_iter(order.iter().map(|(set, _)| shards::server_id(set)));
+    let owned =
+        order.iter().map(|(set, _)| set.iter().map(|&(a, b)| (a.into(), b.into())).collect());
+    let labels = owned.collect();
     let mut ranks = vec![0; order.len()];
     for (rank, (_, number)) in order.into_iter().enumerate() {
         ranks[number as usize] = rank as u32;
     }
-    (ranks, hashes)
+    (ranks, labels)
 }
 
 /// Sorts chunks by time and drops identical ones.

@@ -9,7 +9,7 @@
 //!
 //! `tests/table.rs` does not compile until it has the new row or column.
 
-mod evidence;
+mod siblings;
 
 use std::collections::BTreeSet;
 use std::mem::take;
@@ -21,9 +21,10 @@ use storage::{PackedSeries, Selection};
 
 use super::context::replica_labels::not_deduplicated;
 use super::context::{
-    Fetched, Found, LabelRules, MERGED_AT_ONCE_MAX, Notice, PartialResponse, QuerySlot,
-    ReadContext, ReadError, Selectors, TimeRange,
+    Fetched, Found, LabelRules, MERGED_AT_ONCE_MAX, Notice, NoticeEffect, PartialResponse,
+    QuerySlot, ReadContext, ReadError, ReaderKind, Selectors, TimeRange,
 };
+use super::decode::ha_pairs::{HISTORY_MS, MARGIN_MS};
 use super::fetch::Stage;
 use super::fetch::counting::CountReads;
 use super::fetch::deletions::WithoutDeleted;
@@ -50,8 +51,9 @@ pub(crate) struct Pipeline {
 
 impl Pipeline {
     /// Results pass the stages from top to bottom, and selections from bottom to top.
-    fn stages(&self) -> impl Stage {
-        // Reads enough nodes, and the bucket. Notices: `Incomplete`, `NotRestored`.
+    fn stages(&self, samples: SampleUse) -> impl Stage {
+        // Reads enough nodes, and the bucket.
+        // Notices: `Incomplete`, `NotRestored`, `BlocksCutOff`.
         let stage = FromReplicas;
         // Hides what is deleted, replaced by a correction, or past its retention.
         // Notice: `PendingCutoff`.
@@ -60,8 +62,8 @@ impl Pipeline {
         let stage = WithEndpoints { stores: self.endpoints(), inner: stage };
         // Applies the access policy, and translates matchers on labels that are not stored.
         let stage = ShownLabels(stage);
-        // Reads more samples where an HA pair needs them. Notice: `Switching`.
-        let stage = HaPairs(stage);
+        // Adds the margins that the rule for HA pairs looks at. Notice: `Switching`.
+        let stage = HaPairs { margins_ms: samples.margins_ms(), inner: stage };
         // Collects the metrics that count as read.
         CountReads(stage)
     }
@@ -72,12 +74,18 @@ impl Pipeline {
         &self,
         selections: &[Selection],
         rules: &LabelRules,
-        ends: PairEnds,
+        samples: SampleUse,
         dictionary: &Dictionary,
     ) -> Result<MergedRead, ReadError> {
         // 1. Fetch all copies of the series.
         let Fetched { parts, notices } =
-            self.stages().series_of_all(&self.context, selections).await?;
+            self.stages(samples).series_of_all(&self.context, selections).await?;
+        // The rules of a batch share a slot, so each must fail in its own read.
+        let reader = self.context.request.reader;
+        let mut failing = notices.iter().filter(|it| it.effect(reader) == NoticeEffect::Fail);
+        if let Some(notice) = failing.next().filter(|_| reader == ReaderKind::Rule) {
+            return Err(ReadError::Limit(notice.to_string()));
+        }
         let missing = self.context.report(notices);
         if let Some(sharded) = &self.context.slot.sharded {
             sharded.check_labels(&parts, rules)?;
@@ -85,10 +93,23 @@ impl Pipeline {
         let mut sample_notices = not_deduplicated(&parts, rules);
         sample_notices.extend(selections.first().and_then(|it| resolution_notice(&parts, it)));
         // 2. Group the copies by their shown labels.
-        let mut merged = self.merge(parts, rules, dictionary, |merged, _| Ok(merged)).await?;
-        // 3. Find out when the series of HA pairs end.
-        if let Some(first) = selections.first().filter(|_| ends != PairEnds::Unneeded) {
-            merged = self.with_pair_ends(merged, first, rules, ends, dictionary).await?;
+        let mut merged = match samples {
+            SampleUse::None | SampleUse::Ranges => {
+                self.merge(parts, rules, dictionary, |merged, _| Ok(merged)).await?
+            }
+            SampleUse::Instants | SampleUse::WholeSeries => {
+                self.merge_in_groups(parts, rules, dictionary).await?
+            }
+        };
+        // 3. Add what else the rule for HA pairs needs. It applies when the samples are decoded.
+        let pairs = self.context.request.state.iter().flat_map(|state| state.pairs().keys());
+        let electing = pairs.map(|pair| pair.tenant()).filter(|_| samples == SampleUse::Ranges);
+        let electing = electing.filter(|name| {
+            selections.iter().any(|it| it.tenants.iter().all(|it| it.matches(name)))
+        });
+        merged.electing.extend(electing.map(str::to_owned));
+        if samples == SampleUse::Instants && self.context.slot.has_share_of_series() {
+            merged = self.with_siblings(merged, &selections[0], rules, dictionary).await?;
         }
         Ok(MergedRead { merged, missing, sample_notices })
     }
@@ -103,7 +124,7 @@ impl Pipeline {
         + 'static,
     ) -> Result<T, ReadError> {
         let Fetched { parts, notices } =
-            self.stages().series_of_all(&self.context, selections).await?;
+            self.stages(SampleUse::None).series_of_all(&self.context, selections).await?;
         let missing = self.context.report(notices);
         let rules = &self.context.request.labels;
         let names = Dictionary::new();
@@ -119,7 +140,7 @@ impl Pipeline {
     ) -> Result<Found<BTreeSet<String>>, ReadError> {
         let all = self.context.selections(selectors, times);
         let Fetched { mut parts, notices } =
-            self.stages().strings_of_all(&self.context, name, &all).await?;
+            self.stages(SampleUse::None).strings_of_all(&self.context, name, &all).await?;
         let missing = self.context.report(notices);
         parts.retain(|part| !part.is_empty());
         // A single part is only counted.
@@ -149,6 +170,20 @@ impl Pipeline {
         self
     }
 
+    async fn merge_in_groups(
+        &self,
+        parts: Vec<PackedSeries>,
+        rules: &LabelRules,
+        dictionary: &Dictionary,
+    ) -> Result<MergedSeries, ReadError> {
+        let is_partial = self.context.slot.has_share_of_series();
+        let tenant_label = rules.tenant_label.clone();
+        let merged = self.merge(parts, rules, dictionary, move |mut merged, names| {
+            merged.find_groups(&tenant_label, names, is_partial).map(|()| merged)
+        });
+        merged.await
+    }
+
     async fn merge<T: Send + 'static>(
         &self,
         parts: Vec<PackedSeries>,
@@ -174,15 +209,27 @@ impl Pipeline {
     }
 }
 
-/// How a read finds out when a series of an HA pair ends, if only one server has marked it stale.
+/// What a reader does with the samples. That decides what the rule for HA pairs needs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum PairEnds {
-    /// The reader ignores stale markers, as a range selector does.
-    Unneeded,
-    /// From the selected series alone. An export does so, because it must be cheap (ADR 0053).
-    FromSelected,
-    /// Where those leave it open, also from further reads of `up` and of the series' successors.
-    WithFurtherReads,
+pub(crate) enum SampleUse {
+    None,
+    /// It ignores stale markers, as a range selector does.
+    Ranges,
+    /// It takes the latest sample at each step.
+    Instants,
+    /// It passes them on, with stale markers.
+    WholeSeries,
+}
+
+impl SampleUse {
+    fn margins_ms(self) -> [i64; 2] {
+        match self {
+            SampleUse::None => [0, 0],
+            SampleUse::Ranges | SampleUse::Instants => [MARGIN_MS, 0],
+            // So that the pieces of an export fit together.
+            SampleUse::WholeSeries => [HISTORY_MS, MARGIN_MS],
+        }
+    }
 }
 
 /// The result of [`Pipeline::series`].
@@ -199,6 +246,14 @@ pub(crate) struct MergedRead {
 fn resolution_notice(parts: &[PackedSeries], selection: &Selection) -> Option<Notice> {
     let allowed_ms = selection.resolution_max_ms;
     let groups = parts.iter().flat_map(PackedSeries::groups);
+    // A downsampled chunk may have been read only for the margin.
+    let groups = groups.filter(|group| {
+        let window_ms = group.resolution_ms();
+        let start_ms = selection.start_ms.saturating_sub(window_ms);
+        let end_ms = selection.end_ms.saturating_add(window_ms);
+        let mut chunks = (0..group.len()).flat_map(|index| group.chunks(index));
+        window_ms == 0 || selection.labels_only || chunks.any(|it| it.overlaps(start_ms, end_ms))
+    });
     match groups.map(PackedGroup::resolution_ms).max()? {
         0 => None,
         found_ms if found_ms > allowed_ms => Some(Notice::Coarser { found_ms, allowed_ms }),

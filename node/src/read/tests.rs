@@ -21,6 +21,7 @@ use super::fetch::{SeriesResult, Stage};
 use super::sources::wire::pack;
 use super::{Fanout, server};
 
+mod pairs;
 mod table;
 
 fn times(start_ms: i64, end_ms: i64) -> TimeRange {

@@ -135,6 +135,13 @@ impl<'a> Source<'a> {
             Caveat::Downsampled if self.arguments.get_flag("allow-downsampled") => {
                 Ok("some times have only the mean of each downsampled window")
             }
+            Caveat::FalseResets if self.arguments.get_flag("allow-false-resets") => {
+                Ok("some counters fall or jump, because two senders disagree on them")
+            }
+            Caveat::FalseResets => Err(Miss::Final(format!(
+                "{text}. Export each server of an HA pair with --keep-replicas, leave the series \
+                 out with --match, or accept that with --allow-false-resets"
+            ))),
             Caveat::Incomplete => Err(Miss::Passing(format!("{text}. {INCOMPLETE}"))),
             Caveat::Downsampled => Err(Miss::Final(
                 "only downsampled data is left. Give a later --start, or --allow-downsampled for \

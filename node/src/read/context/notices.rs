@@ -50,6 +50,8 @@ pub(crate) enum Notice {
     InterleavedSenders,
     /// These values of a replica label name shards, and not the servers of an HA pair.
     ShardsMerged { label: String, values: [String; 2] },
+    /// A counter would show a false reset or jump where an export changes its server.
+    ServersDisagree { series: String },
     /// The standby of an HA pair has taken over, and its kept requests are being stored.
     Switching,
     /// Series differ only in this label, which the blocks of another system add.
@@ -126,6 +128,8 @@ fn effects(notice: &Notice) -> [NoticeEffect; 10] {
         Switching =>                [Warn, Fail, No,   Warn, Warn, Fail, No,   Warn, Fail, No],
         PendingCutoff { .. } =>     [Warn, Fix,  Fix,  Fix,  Fix,  Fix,  Fix,  Warn, Fix,  Fix],
         BlocksCutOff { .. } =>      [Warn, Fail, Fail, Warn, Warn, Fail, No,   Warn, Fail, No],
+        // Readers that say that they compute rates get a continuous counter.
+        ServersDisagree { .. } =>   [No,   No,   No,   No,   Warn, No,   No,   No,   No,   No],
         // These are guesses about the senders. Each series has the samples that were sent.
         NotDeduplicated { .. } =>   [Warn, Warn, No,   No,   No,   No,   No,   No,   No,   No],
         InterleavedSenders =>       [Warn, Warn, Warn, Warn, No,   No,   No,   No,   No,   No],
@@ -225,6 +229,10 @@ impl fmt::Display for Notice {
                 "shards are merged as if they were an HA pair: series of {first} and {second} \
                  differ only in {label}, so only one of them counts; give each shard an external \
                  label of its own. dedup=false reads them apart"
+            ),
+            Notice::ServersDisagree { series } => write!(
+                f,
+                "rates would be wrong, because two senders disagree on the counter {series}"
             ),
             Notice::Switching => f.write_str(
                 "the newest samples may be missing: an HA pair is changing its elected server; try \

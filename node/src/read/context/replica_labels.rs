@@ -29,9 +29,27 @@ fn is_shard_number(text: &str) -> bool {
 }
 
 /// Whether the series have more than one value of a label.
-pub(crate) fn differ_in(parts: &[PackedSeries], name: &str) -> bool {
+fn differ_in(parts: &[PackedSeries], name: &str) -> bool {
     let mut values = parts.iter().flat_map(|part| part.pairs().values_of(name));
     values.next().is_some_and(|first| values.any(|value| value != first))
+}
+
+/// Whether some series may come from another server than the others.
+pub(crate) fn have_several_servers(parts: &[PackedSeries], rules: &LabelRules) -> bool {
+    let mut hidden = parts.iter().flat_map(PackedSeries::groups).map(|it| it.hidden_labels());
+    hidden.next().is_some_and(|first| hidden.any(|labels| labels != first))
+        || rules.replica_labels.iter().any(|name| {
+            differ_in(parts, name)
+                || parts.iter().any(|part| part.pairs().values_of(name).next().is_some())
+                    && parts.iter().any(|part| any_lacks(part, name))
+        })
+}
+
+fn any_lacks(part: &PackedSeries, name: &str) -> bool {
+    let named = (0u32..).zip(part.pairs().texts()).filter(|(_, pair)| pair.0 == name);
+    let named = Vec::from_iter(named.map(|(number, _)| number));
+    let mut series = part.groups().iter().flat_map(|it| (0..it.len()).map(|at| it.numbers(at)));
+    series.any(|numbers| !numbers.iter().any(|number| named.contains(number)))
 }
 
 /// The default replica labels that `--query.replica-label` has replaced. There are none if

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use journal::Blocking;
 use parking_lot::Mutex;
-use proto::NodeId;
+use proto::{Matcher, NodeId};
 use query::{Memory, SourceError};
 use storage::{Budget, SharedMemory, StorageError};
 use tokio::sync::Notify;
@@ -55,6 +55,8 @@ pub struct QuerySlot {
     /// Whether a peer had no memory for it.
     was_refused: AtomicBool,
     pub(crate) is_piece: AtomicBool,
+    /// The matchers by which the engine has limited its reads to a share of the series.
+    pub(crate) shard_matchers: Mutex<Vec<Matcher>>,
 }
 
 /// What the pieces of a query share.
@@ -172,6 +174,7 @@ impl QuerySlot {
             decoded: AtomicUsize::new(0),
             was_refused: AtomicBool::new(false),
             is_piece: AtomicBool::new(false),
+            shard_matchers: Mutex::default(),
         }
     }
 
@@ -221,6 +224,11 @@ impl QuerySlot {
     /// Whether its reads find only some of the query's input.
     pub(crate) fn is_piece(&self) -> bool {
         self.sharded.is_some() || self.is_piece.load(Ordering::Relaxed)
+    }
+
+    /// Whether other pieces of the query read other series at the same times.
+    pub(crate) fn has_share_of_series(&self) -> bool {
+        self.sharded.is_some() || !self.shard_matchers.lock().is_empty()
     }
 
     /// Records that a source had no memory for the read.

@@ -363,11 +363,14 @@ impl DecodedCopy {
 }
 
 /// Decodes a whole chunk. If the chunk is missing, the error reports the aggregate `name`.
-fn whole(chunk: Option<ChunkView<'_>>, name: &'static str) -> Result<Columns, ChunkError> {
+pub(super) fn whole(
+    chunk: Option<ChunkView<'_>>,
+    name: &'static str,
+) -> Result<Columns, ChunkError> {
     let mut samples = Columns::default();
     decode(chunk.ok_or(ChunkError::Aggregate(name))?, TimeRange::ALWAYS, &mut samples)?;
     Ok(samples)
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

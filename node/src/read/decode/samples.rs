@@ -17,8 +17,9 @@ use storage::chunk::{
 };
 
 use super::downsampled::{Downsampled, ReadPurpose, read_downsampled, read_for_rate};
-use super::ha_pairs::ends::{Copies, PairFamily, SERVERS_MAX};
-use super::ha_pairs::{follow_one, has_every_scrape, with_ends};
+use super::ha_pairs::follow::follow_one;
+use super::ha_pairs::joined::{Joining, read_joined};
+use super::ha_pairs::{SERVERS_MAX, Server, ServerChunks};
 use crate::read::context::{Notice, QuerySlot, ReadError, TimeRange};
 
 /// Limits preallocation, which happens before the memory budget counts the samples.
@@ -168,7 +169,7 @@ pub struct Replica<'c> {
     pub downsampled: Vec<Downsampled<'c>>,
 }
 
-/// Appends the samples of one series, deduplicated across its servers; see [`follow_one`].
+/// Appends the samples of one series, deduplicated across its servers.
 ///
 /// # Errors
 /// A chunk is damaged, or the query was canceled.
@@ -201,126 +202,36 @@ pub(crate) fn read_raw(
     follow_replicas(&Vec::from_iter(raw), wanted, slot, columns)
 }
 
-pub(crate) fn follow_replicas(
+fn follow_replicas(
     replicas: &[Replica<'_>],
     wanted: &SampleSpec,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<(), ReadError> {
-    if let [only] = replicas {
-        return read_replica(only, wanted, slot, columns);
+    let [first, others @ ..] = replicas else { return Ok(()) };
+    if others.is_empty() {
+        return read_replica(first, wanted, slot, columns);
     }
-    if replicas.len() > SERVERS_MAX {
-        return follow_in_turn(replicas, wanted, slot, columns);
+    if replicas.len() <= SERVERS_MAX && replicas.iter().all(|it| it.downsampled.is_empty()) {
+        let servers = Vec::from_iter((1..).zip(replicas).map(|(order, replica)| ServerChunks {
+            server: Server { order, ..Server::default() },
+            raw: replica.raw.clone(),
+        }));
+        return read_joined(&servers, Joining::default(), wanted, slot, columns).map(drop);
     }
-    follow_unsurveyed(&read_each(replicas, wanted, slot)?, wanted, slot, columns)
-}
-
-/// Holds only two replicas in memory at a time, as `replicaLabels[]` can give a series thousands.
-fn follow_in_turn(
-    replicas: &[Replica<'_>],
-    wanted: &SampleSpec,
-    slot: &QuerySlot,
-    columns: &mut Columns,
-) -> Result<(), ReadError> {
-    let mut followed = Columns::default();
-    for replica in replicas {
-        slot.check()?;
-        let both = [std::mem::take(&mut followed), read_one(replica, wanted, slot)?];
-        follow_unsurveyed(&both, wanted, slot, &mut followed)?;
-    }
-    columns.append(&followed, 0..followed.len());
-    Ok(())
-}
-
-/// Joins the servers' samples, and decides from this series alone which stale markers end it.
-fn follow_unsurveyed(
-    samples: &[Columns],
-    wanted: &SampleSpec,
-    slot: &QuerySlot,
-    columns: &mut Columns,
-) -> Result<(), ReadError> {
-    if !samples.iter().any(|copy| has_marker(&copy.values)) {
-        return follow_all(samples, wanted, slot, columns);
-    }
-    let copies = Copies { samples, servers: &[], start_ms: wanted.times.start_ms };
-    follow_with_ends(samples, &copies.ends(&PairFamily::default(), i64::MIN), wanted, slot, columns)
-}
-
-/// [`read_replicas`] for raw samples without stale markers. Usually decodes only the first server.
-pub(crate) fn read_steady(
-    replicas: &[Replica<'_>],
-    wanted: &SampleSpec,
-    slot: &QuerySlot,
-    columns: &mut Columns,
-) -> Result<(), ReadError> {
-    let [first, _, ..] = replicas else { return follow_replicas(replicas, wanted, slot, columns) };
-    let base = columns.len();
-    read_replica(first, wanted, slot, columns)?;
-    forget_hints(columns, base);
-    if base == 0 && has_every_scrape(columns, wanted) {
-        return Ok(());
-    }
-    let first = columns.split_off(base);
-    let mut samples = read_each(&replicas[1..], wanted, slot)?;
-    samples.insert(0, first);
-    follow_all(&samples, wanted, slot, columns)
-}
-
-/// Joins the servers' samples, and replaces their stale markers with markers at `ends_ms`.
-pub(crate) fn follow_with_ends(
-    samples: &[Columns],
-    ends_ms: &[i64],
-    wanted: &SampleSpec,
-    slot: &QuerySlot,
-    columns: &mut Columns,
-) -> Result<(), ReadError> {
-    slot.hold_decoded(samples.iter().map(|copy| copy.samples() + ends_ms.len()).sum())?;
-    // Keep later samples for now: they show whether a server missed a scrape just before the end.
-    let times = TimeRange { end_ms: i64::MAX, ..wanted.times };
-    let ended = samples.iter().map(|copy| with_ends(copy, ends_ms, times));
-    let base = columns.len();
-    follow_all(&Vec::from_iter(ended), wanted, slot, columns)?;
-    let kept = columns.timestamps[base..].partition_point(|ms| *ms <= wanted.times.end_ms);
-    columns.split_off(base + kept);
-    Ok(())
-}
-
-fn follow_all(
-    samples: &[Columns],
-    wanted: &SampleSpec,
-    slot: &QuerySlot,
-    columns: &mut Columns,
-) -> Result<(), ReadError> {
-    let [first, others @ .., last] = samples else {
-        samples.iter().for_each(|only| columns.append(only, 0..only.len()));
-        return Ok(());
-    };
-    let mut followed = None;
+    // Only two replicas are in memory at a time.
+    let mut followed = read_one(first, wanted, slot)?;
     for other in others {
         slot.check()?;
-        let mut both = Columns::default();
-        follow_one(followed.as_ref().unwrap_or(first), other, wanted, &mut both);
-        followed = Some(both);
+        let earlier = std::mem::take(&mut followed);
+        follow_one(&earlier, &read_one(other, wanted, slot)?, wanted, &mut followed);
+        slot.hold_decoded(followed.samples())?;
     }
-    follow_one(followed.as_ref().unwrap_or(first), last, wanted, columns);
+    match columns.is_empty() {
+        true => *columns = followed,
+        false => columns.append(&followed, 0..followed.len()),
+    }
     Ok(())
-}
-
-pub(crate) fn read_each(
-    replicas: &[Replica<'_>],
-    wanted: &SampleSpec,
-    slot: &QuerySlot,
-) -> Result<Vec<Columns>, ReadError> {
-    let mut held = 0;
-    let each = replicas.iter().map(|replica| {
-        let samples = read_one(replica, wanted, slot)?;
-        // The budget for one decoded series already covers two servers.
-        held += samples.samples();
-        slot.hold_decoded(held / 2)?;
-        Ok(samples)
-    });
-    each.collect()
 }
 
 fn read_one(

@@ -16,7 +16,6 @@ use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
 use self::senders::{SenderKeys, Senders};
-use crate::read::decode::ha_pairs::ends::is_presumed_end;
 
 mod senders;
 #[cfg(test)]
@@ -58,7 +57,7 @@ pub(crate) struct Late {
 /// How far some series have been delivered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
-    /// The time of the newest value. Stale markers do not count: an HA pair's may be in the future.
+    /// The time of the newest value. Stale markers do not count: they may come from another server.
     pub newest_ms: Option<i64>,
     /// The latest time at which a missing sample was due.
     pub due_ms: Option<i64>,
@@ -323,25 +322,10 @@ fn each_series<'s>(
         for (batch, index) in set.batches.iter().flat_map(|b| (0..b.len()).map(move |at| (b, at))) {
             columns.clear();
             batch.read(index, around.0, around.1, Aggregate::Average, &mut columns)?;
-            drop_presumed_end(&mut columns);
             visit(batch.labels(index), &columns, end_ms);
         }
     }
     Ok(())
-}
-
-/// Removes a synthetic stale marker. After one server of an HA pair fails a scrape, the series gets
-/// one for the time when the other would be overdue. A real marker replaces the next sample.
-pub(crate) fn drop_presumed_end(columns: &mut Columns) {
-    if let [.., value, marker] = columns.values[..]
-        && let [.., value_ms, marker_ms] = columns.timestamps[..]
-        && is_stale(marker)
-        && !is_stale(value)
-        && let Some(interval_ms) = interval_ms(columns, columns.len() - 2)
-        && is_presumed_end(marker_ms - value_ms, interval_ms)
-    {
-        columns.split_off(columns.len() - 1);
-    }
 }
 
 fn late_of(all: Vec<Silent>, unnamed: Option<BTreeMap<String, String>>) -> Option<Late> {

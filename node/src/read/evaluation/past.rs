@@ -10,7 +10,7 @@ use query::{
 };
 use storage::Budget;
 
-use super::late::{DueTimes, RuleRead, drop_presumed_end, due_ms, hash_of};
+use super::late::{DueTimes, RuleRead, due_ms, hash_of};
 use super::rule_queries::view::RuleView;
 use super::{QuerierError, RunningQuery};
 use crate::read::context::{Notice, ReadError, TimeRange};
@@ -79,7 +79,6 @@ impl RunningQuery<'_> {
         times: TimeRange,
     ) -> Result<DueTimes, QuerierError> {
         let found = self.inspect(matchers, times, move |columns| {
-            drop_presumed_end(columns);
             due_ms(columns).filter(|due_ms| *due_ms <= times.end_ms)
         });
         let found = found.await?.into_iter().flatten();

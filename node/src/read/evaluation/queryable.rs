@@ -12,9 +12,10 @@ pub use crate::read::context::MERGED_AT_ONCE_MAX;
 use crate::read::context::notices::Notices;
 use crate::read::context::{LabelRules, Notice, QuerySlot, TimeRange};
 use crate::read::decode::downsampled::ReadPurpose;
+use crate::read::decode::ha_pairs::joined::Joining;
 use crate::read::decode::samples::SampleSpec;
 use crate::read::merge::MergedSeries;
-use crate::read::select::{MergedRead, PairEnds, Pipeline};
+use crate::read::select::{MergedRead, Pipeline, SampleUse};
 
 /// The series of a selector, with the labels that `rules` give them. Also returns the notices that
 /// the slot gets once the engine reads their samples.
@@ -31,13 +32,13 @@ pub(crate) async fn select_noting(
     selection.labels_only = request.labels_only;
     selection.latest_only = request.latest_only;
     selection.resolution_max_ms = resolution_max_ms;
-    let (reading, ends) = match request.range_ms {
-        0 if request.labels_only => (ReadPurpose::Instant, PairEnds::Unneeded),
-        0 => (ReadPurpose::Instant, PairEnds::WithFurtherReads),
-        _ => (ReadPurpose::Range, PairEnds::Unneeded),
+    let (reading, samples) = match request.range_ms {
+        _ if request.labels_only => (ReadPurpose::Range, SampleUse::None),
+        0 => (ReadPurpose::Instant, SampleUse::Instants),
+        _ => (ReadPurpose::Range, SampleUse::Ranges),
     };
     let MergedRead { merged, missing, sample_notices } =
-        pipeline.series(&[selection], rules, ends, dictionary).await?;
+        pipeline.series(&[selection], rules, samples, dictionary).await?;
     let too_coarse = sample_notices.iter().find_map(|it| too_coarse_for(request, it));
     let notices = Notices::from_iter(sample_notices.into_iter().chain(too_coarse));
     context.slot.expect_series(merged.len());
@@ -118,7 +119,9 @@ impl SeriesBatch for MergedBatch {
         columns: &mut Columns,
     ) -> Result<(), SourceError> {
         let wanted = self.begin_read(start_ms, end_ms, aggregate);
-        Ok(self.of.merged.read_for(self.series.start + index, &wanted, self.of.reading, columns)?)
+        let index = self.series.start + index;
+        self.of.merged.read_for(index, &wanted, self.of.reading, Joining::default(), columns)?;
+        Ok(())
     }
 
     fn read_ranges(
@@ -130,6 +133,17 @@ impl SeriesBatch for MergedBatch {
     ) -> Result<Vec<Substitute>, SourceError> {
         let wanted = self.begin_read(ranges.start_ms, ranges.end_ms, aggregate);
         Ok(self.of.merged.read_ranges(self.series.start + index, &wanted, ranges, columns)?)
+    }
+
+    fn read_latest(
+        &self,
+        index: usize,
+        ranges: &Ranges,
+        aggregate: Aggregate,
+        columns: &mut Columns,
+    ) -> Result<Vec<Substitute>, SourceError> {
+        let wanted = self.begin_read(ranges.start_ms, ranges.end_ms, aggregate);
+        Ok(self.of.merged.read_latest(self.series.start + index, &wanted, ranges, columns)?)
     }
 
     fn bytes(&self) -> usize {

@@ -223,6 +223,7 @@ impl Workspace for QuerySpace {
 
     async fn select_all(&self, plan: &Plan) -> Result<Selected, QueryError> {
         self.slot().is_piece.store(plan.is_piece(), Ordering::Relaxed);
+        *self.slot().shard_matchers.lock() = plan.shard_matchers().to_vec();
         let selected = query::select(plan, self);
         match plan.requests().len() {
             0 | 1 => selected.await,

@@ -1,29 +1,35 @@
 //! Makes sure that the merge gets enough samples of an HA pair, and warns of a failover.
 
 use async_trait::async_trait;
-use storage::{PackedSeries, Selection};
+use storage::Selection;
 use tokio::time::Instant;
 
 use super::{SeriesResult, Stage, StringsResult};
-use crate::read::context::replica_labels::differ_in;
+use crate::read::context::replica_labels::have_several_servers;
 use crate::read::context::{Notice, ReadContext};
 
-pub(crate) struct HaPairs<S>(pub S);
+pub(crate) struct HaPairs<S> {
+    /// How much time the rule for HA pairs needs before a selection, and after it.
+    pub margins_ms: [i64; 2],
+    pub inner: S,
+}
 
 #[async_trait]
 impl<S: Stage> Stage for HaPairs<S> {
     async fn series(&self, context: &ReadContext, selection: &Selection) -> SeriesResult {
         let began = Instant::now();
-        let mut fetched = self.0.series(context, selection).await?;
-        let replica_labels = &context.request.labels.replica_labels;
-        // To choose a server of a pair, the merge needs its scrape interval and its gaps.
-        if selection.latest_only
-            && replica_labels.iter().any(|name| differ_in(&fetched.parts, name))
-            && fetched.parts.iter().any(has_single_sample)
-        {
+        let rules = &context.request.labels;
+        let mut wide = Selection { latest_only: false, ..selection.clone() };
+        if !rules.replica_labels.is_empty() {
+            wide.start_ms = wide.start_ms.saturating_sub(self.margins_ms[0]);
+            wide.end_ms = wide.end_ms.saturating_add(self.margins_ms[1]);
+        }
+        // The latest samples are far cheaper, and they suffice for a single server.
+        let first = if selection.latest_only { selection } else { &wide };
+        let mut fetched = self.inner.series(context, first).await?;
+        if selection.latest_only && have_several_servers(&fetched.parts, rules) {
             drop(fetched);
-            let all = Selection { latest_only: false, ..selection.clone() };
-            fetched = self.0.series(context, &all).await?;
+            fetched = self.inner.series(context, &wide).await?;
         }
         let Selection { tenants, end_ms, labels_only, exemplars, .. } = selection;
         let views = &context.sources.views;
@@ -34,16 +40,8 @@ impl<S: Stage> Stage for HaPairs<S> {
     }
 
     async fn strings(&self, context: &ReadContext, name: &str, of: &Selection) -> StringsResult {
-        self.0.strings(context, name, of).await
+        self.inner.strings(context, name, of).await
     }
-}
-
-/// Whether a source may have cut a series down to its latest sample.
-fn has_single_sample(part: &PackedSeries) -> bool {
-    part.groups().iter().any(|group| {
-        let mut chunks = (0..group.len()).flat_map(|index| group.chunks(index));
-        chunks.any(|chunk| chunk.min_ms == chunk.max_ms)
-    })
 }
 
 #[cfg(test)]
@@ -55,14 +53,22 @@ mod tests {
     async fn only_the_latest_samples_of_two_servers_are_read_again_in_full() {
         let context = context_with(|it| it.labels.replica_labels = vec!["replica".to_owned()]);
         let latest = Selection { latest_only: true, ..selection("up") };
-        for (servers, expected) in [(&["0"][..], &[true][..]), (&["0", "1"], &[true, false])] {
+        let cheap = (true, latest.start_ms);
+        let twice = [cheap, (false, latest.start_ms.saturating_sub(5))];
+        for (servers, expected) in
+            [(&["0"][..], &[cheap][..]), (&["0", "1"], &twice), (&["0", ""], &twice)]
+        {
             let mut inner = FakeStage::default();
             for server in servers {
                 inner.replica.add("a", &[("__name__", "up"), ("replica", server)], &[(1, 1.0)]);
             }
-            let stage = HaPairs(inner);
+            let stage = HaPairs { margins_ms: [5, 0], inner };
             stage.series(&context, &latest).await.unwrap();
-            assert_eq!(Vec::from_iter(stage.0.asked().iter().map(|it| it.latest_only)), expected);
+            let asked = stage.inner.asked();
+            assert_eq!(
+                Vec::from_iter(asked.iter().map(|it| (it.latest_only, it.start_ms))),
+                expected
+            );
         }
     }
 }

@@ -12,7 +12,7 @@ use storage::head::exemplars_in;
 use crate::read::context::{Budget, Found, ReadError, Selectors, TimeRange};
 use crate::read::evaluation::{QuerierError, RunningQuery};
 use crate::read::merge::MergedSeries;
-use crate::read::select::{MergedRead, PairEnds, Pipeline, notices_of_state};
+use crate::read::select::{MergedRead, Pipeline, SampleUse, notices_of_state};
 
 /// Memory of an exemplar in an answer and in its text, beside labels.
 const EXEMPLAR_BYTES: usize = 192;
@@ -70,7 +70,7 @@ async fn exemplars(
     let selections = Vec::from_iter(each.map(|it| Selection { exemplars: true, ..it }));
     let names = Dictionary::new();
     let MergedRead { merged, missing, .. } =
-        pipeline.series(&selections, &context.request.labels, PairEnds::Unneeded, &names).await?;
+        pipeline.series(&selections, &context.request.labels, SampleUse::None, &names).await?;
     let slot = context.slot.clone();
     let items = context.compute(move || {
         let names = names.lock();

@@ -9,16 +9,22 @@ pub(crate) mod wire;
 
 use std::sync::Arc;
 
+use proto::labels::METRIC_NAME;
+use query::queryable::{Ranges, Substitute};
 use query::{Aggregate, Columns, Dictionary, Interner, PairId};
 use storage::Selection;
 
 use crate::read::context::{Found, Notice, QuerySlot, ReadError, ReaderKind, Selectors, TimeRange};
+use crate::read::decode::downsampled::ReadPurpose;
+use crate::read::decode::ha_pairs::joined::Joining;
 use crate::read::decode::samples::SampleSpec;
 use crate::read::evaluation::{QuerierError, RunningQuery};
 use crate::read::merge::MergedSeries;
-use crate::read::select::{MergedRead, PairEnds};
+use crate::read::select::{MergedRead, SampleUse};
 
 pub use chunks::ChunkForm;
+
+const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_count", "_sum", "_bucket"];
 
 /// The series and samples that a reader wants.
 #[derive(Clone, Debug)]
@@ -74,6 +80,8 @@ pub struct Export {
     delta: Option<PairId>,
     hidden_name: Option<String>,
     wanted: SampleSpec,
+    samples: SampleUse,
+    reader: ReaderKind,
     takes_counters: bool,
     mixes_aggregates: bool,
     slot: Arc<QuerySlot>,
@@ -119,17 +127,22 @@ impl RunningQuery<'_> {
             resolution_max_ms,
             ..context.selection(matchers, times)
         }));
-        let needs_markers = !labels_only && aggregate != Aggregate::Counter;
-        let ends = if needs_markers { PairEnds::FromSelected } else { PairEnds::Unneeded };
+        let samples = match aggregate {
+            _ if labels_only => SampleUse::None,
+            _ if latest_only => SampleUse::Instants,
+            Aggregate::Counter => SampleUse::Ranges,
+            _ => SampleUse::WholeSeries,
+        };
         let mut rules = context.request.labels.clone();
         // At the destination, the history must have the labels that the senders will send there.
         rules.external_labels.retain(|_, _| context.request.reader != ReaderKind::Export);
         let names = Dictionary::new();
         let MergedRead { merged, missing, sample_notices } =
-            self.read(self.pipeline.series(&selections, &rules, ends, &names)).await?;
+            self.read(self.pipeline.series(&selections, &rules, samples, &names)).await?;
         let coarser = sample_notices.into_iter().find(Notice::is_coarser);
         let hidden_name = request.hides_tenant.then_some(rules.tenant_label);
         let slot = self.slot().clone();
+        let reader = context.request.reader;
         let written = self.compute(move || {
             let names = std::mem::take(&mut *names.lock());
             let mut export = Export {
@@ -139,6 +152,8 @@ impl RunningQuery<'_> {
                 entries: Vec::new(),
                 hidden_name,
                 wanted: SampleSpec { times, aggregate, resolution_max_ms },
+                samples,
+                reader,
                 takes_counters: request.takes_counters,
                 mixes_aggregates: request.mixes_aggregates,
                 slot,
@@ -174,7 +189,10 @@ impl Export {
 
     fn sorted_entries(&self) -> Vec<ExportEntry> {
         let ranks = self.names.ranks();
-        let mut entries = Vec::from_iter((0..self.merged.len()).map(|index| {
+        let indexes = (0..self.merged.len()).filter(|index| {
+            self.samples == SampleUse::None || !self.merged.is_outside(*index, self.wanted.times)
+        });
+        let mut entries = Vec::from_iter(indexes.map(|index| {
             let is_delta = self.delta.is_some() && self.merged.is_delta(index);
             ExportEntry { index, is_delta, is_marked: false }
         }));
@@ -219,7 +237,7 @@ impl<'e> ExportedSeries<'e> {
             wanted.aggregate = Aggregate::Sum;
         }
         columns.clear();
-        self.export.merged.read(self.entry.index, &wanted, columns)?;
+        self.read_stored(&wanted, columns)?;
         // Downsampled data begins with a value from before the start.
         let early = columns.timestamps.partition_point(|time| *time < wanted.times.start_ms);
         if early > 0 {
@@ -232,6 +250,41 @@ impl<'e> ExportedSeries<'e> {
             level(&mut columns.values);
         }
         Ok(())
+    }
+
+    /// Applies the rule for HA pairs as the reader's engine would need it.
+    fn read_stored(self, wanted: &SampleSpec, columns: &mut Columns) -> Result<(), ReadError> {
+        let Export { merged, samples, reader, slot, .. } = self.export;
+        let index = self.entry.index;
+        if !merged.is_of_pair(index) {
+            return merged.read(index, wanted, columns);
+        }
+        if *samples == SampleUse::Instants {
+            let range = Ranges::one(wanted.times.start_ms, wanted.times.end_ms);
+            let substitutes = merged.read_latest(index, wanted, &range, columns)?;
+            Substitute::apply_to_one(substitutes, &range, columns);
+            return Ok(());
+        }
+        let joining = Joining {
+            group: None,
+            presumes_ends: true,
+            is_one_range: *reader != ReaderKind::Export,
+            is_named_counter: self.is_named_counter(),
+        };
+        if merged.read_for(index, wanted, ReadPurpose::Range, joining, columns)? {
+            slot.note([Notice::ServersDisagree { series: self.to_text() }]);
+        }
+        Ok(())
+    }
+
+    fn is_named_counter(self) -> bool {
+        let name = self.labels().find(|(name, _)| *name == METRIC_NAME).unwrap_or_default().1;
+        COUNTER_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
+    }
+
+    fn to_text(self) -> String {
+        let labels = self.export.names.labels(&Vec::from_iter(self.export.shown(self.entry)));
+        labels.map(|labels| labels.to_string()).unwrap_or_default()
     }
 }
 

@@ -1,295 +1,311 @@
-//! Surveys the series of HA pairs before they are read, because the end of one series can depend on
-//! the others. [`crate::read::decode::ha_pairs::ends`] has the rules.
+//! Puts the series of a read into groups of one metric and one target, because the rule for HA
+//! pairs judges a series by its group. [`crate::read::decode::ha_pairs`] has the rule.
+//!
+//! Most series need nothing from their group, so its scrapes are found only on demand.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::hash::{BuildHasher, Hash, Hasher};
-use std::ops::Range;
+use std::hash::{BuildHasher, Hasher};
+use std::sync::{Arc, OnceLock};
 
+use hashbrown::HashTable;
+use parking_lot::Mutex;
 use proto::labels::METRIC_NAME;
 use proto::maps::FixedHasher;
-use query::{Aggregate, Columns, Interner, Workers};
+use query::{Aggregate, Interner};
 use storage::ChunkView;
 
-use super::MergedSeries;
-use super::placing::ITEM_SERIES;
-use crate::read::context::{MERGED_AT_ONCE_MAX, ReadError, TimeRange};
-use crate::read::decode::ha_pairs::LOOKBACK_MS;
-use crate::read::decode::ha_pairs::ends::{Copies, PairFamily, SERVERS_MAX};
-use crate::read::decode::samples::{
-    SampleSpec, decode, follow_with_ends, has_marker, read_each, read_steady,
-};
+use super::{MergedSeries, ServerLabels};
+use crate::read::context::{MERGED_AT_ONCE_MAX, QuerySlot, ReadError, TimeRange};
+use crate::read::decode::ha_pairs::instants::{REPRESENTATIVE_SERIES, changes_ms};
+use crate::read::decode::ha_pairs::presence::{GroupPresence, ServerSpans};
+use crate::read::decode::ha_pairs::scrapes::{Group, GroupScrapes};
+use crate::read::decode::ha_pairs::{HISTORY_MS, SERVERS_MAX, Server, decode_each};
+use crate::read::decode::samples::SampleSpec;
 
-/// Together with the tenant, these labels identify a target.
-const TARGET_LABELS: [&str; 3] = ["cluster", "instance", "job"];
-/// The labels that select the extra reads of `up` and of successors.
+/// Together with the tenant, these labels identify a group.
+const GROUP_LABELS: [&str; 5] = [METRIC_NAME, "cluster", "instance", "job", "prometheus"];
+/// The labels by which a piece of a query selects the other series of its groups.
 pub const SELECTING_LABELS: [&str; 3] = [METRIC_NAME, "instance", "job"];
-/// If one of these labels has more values than this, the extra reads do not match on it.
+/// If one of these labels has more values than this, it selects nothing.
 pub const SELECTING_VALUES_MAX: usize = 128;
-const ENTRY_BYTES: usize = 48;
-const FAMILY_BYTES: usize = 640;
+/// The scrapes of a group are found for this much time at once.
+const SLICE_MS: i64 = 30 * 60_000;
+/// The scrapes of a larger group are kept for its other series.
+const UNCACHED_SERIES_MAX: usize = 2;
+const GROUP_BYTES: usize = size_of::<SeriesGroup>() + 64;
+const MEMBER_BYTES: usize = 32;
 
-#[derive(Clone, Copy)]
-pub struct SurveyExtent {
+pub(super) struct Groups {
+    /// The index in `all` for each series.
+    of_series: Vec<u32>,
+    all: Vec<SeriesGroup>,
+    /// Whether other pieces of the query have further series.
+    is_partial: bool,
+    /// A read of some groups from all pieces, and the steps for which it has their scrapes.
+    siblings: Option<Box<(MergedSeries, TimeRange)>>,
+}
+
+#[derive(Default)]
+struct SeriesGroup {
+    /// The hash of its labels in the query's dictionary.
+    key: u64,
+    members: Vec<u32>,
+    servers: Vec<Server>,
+    /// The same group among the siblings.
+    sibling: Option<usize>,
+    /// The times of each member's chunks, and the latest of them all.
+    times: OnceLock<(Vec<TimeRange>, i64)>,
+    slices: Mutex<BTreeMap<i64, Arc<GroupScrapes>>>,
+    presence: Mutex<Option<Arc<GroupPresence>>>,
+}
+
+/// The groups of a piece whose series come or go, so that other pieces may have their successors.
+pub struct Unsettled {
     pub times: TimeRange,
-    pub latest_only: bool,
-    /// Whether the read is one piece of a split query, so that other pieces may have successors.
-    pub is_piece: bool,
-}
-
-/// Identifies a target and metric by label hashes, because the extra reads have other dictionaries.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct FamilyId {
-    target: u64,
-    metric: u64,
-}
-
-/// The evidence from all series of a read about when each of them ends.
-pub struct PairSurvey {
-    extent: SurveyExtent,
-    /// The series that begin, or have a stale marker, by their index.
-    changing: BTreeMap<usize, FamilyId>,
-    families: BTreeMap<FamilyId, PairFamily>,
-    newest_ms: i64,
-    /// The times for which the read itself has too little evidence.
-    pub disputed_times: Option<TimeRange>,
-    /// The values of [`SELECTING_LABELS`] in the disputed series.
-    pub disputed_values: [BTreeSet<String>; 3],
-    /// The targets of the disputed series for which no `up` has been found yet.
-    targets_without_up: BTreeSet<u64>,
-}
-
-/// The evidence from one series that begins or has a stale marker.
-struct Finding {
-    index: usize,
-    family: PairFamily,
-    disputed_times: Option<TimeRange>,
-}
-
-impl PairSurvey {
-    /// Whether `up` is not enough, so that all series of the disputed metrics should be read.
-    pub fn needs_siblings(&self) -> bool {
-        self.extent.is_piece || !self.targets_without_up.is_empty()
-    }
-
-    pub fn add(&mut self, wider: PairSurvey) {
-        for (id, more) in wider.families {
-            self.families.entry(id).and_modify(|family| family.add(more));
-        }
-    }
-
-    /// Uses the `up` series to find out which scrapes failed or follow a restart.
-    pub fn add_up(&mut self, up: &MergedSeries, names: &Interner) -> Result<(), ReadError> {
-        for index in (0..up.len()).filter(|index| up.is_comparable(*index)) {
-            let target = up.family_of(index, names).target;
-            self.targets_without_up.remove(&target);
-            let ids = FamilyId { target, metric: 0 }..=FamilyId { target, metric: u64::MAX };
-            let servers = up.servers_of(index);
-            let samples = up.read_around(index, self.extent.times, Aggregate::Average)?;
-            for (_, family) in self.families.range_mut(ids) {
-                servers.iter().zip(&samples).for_each(|(server, up)| family.add_up(*server, up));
-            }
-        }
-        Ok(())
-    }
-
-    fn record(
-        &mut self,
-        found: Finding,
-        all: &MergedSeries,
-        names: &Interner,
-    ) -> Result<(), ReadError> {
-        let id = all.family_of(found.index, names);
-        self.changing.insert(found.index, id);
-        let bytes = if self.families.contains_key(&id) { ENTRY_BYTES } else { FAMILY_BYTES };
-        let family = self.families.entry(id).or_default();
-        let before = family.entries();
-        family.add(found.family);
-        all.slot.budget.take((bytes + (family.entries() - before) * ENTRY_BYTES) as u64)?;
-        let Some(times) = found.disputed_times else { return Ok(()) };
-        self.targets_without_up.insert(id.target);
-        widen(&mut self.disputed_times, times);
-        for (name, values) in SELECTING_LABELS.iter().zip(&mut self.disputed_values) {
-            let value = all.label(found.index, name, names);
-            if values.len() <= SELECTING_VALUES_MAX && !values.contains(value) {
-                values.insert(value.to_owned());
-            }
-        }
-        Ok(())
-    }
-}
-
-fn widen(all: &mut Option<TimeRange>, more: TimeRange) {
-    let all = all.get_or_insert(more);
-    all.start_ms = all.start_ms.min(more.start_ms);
-    all.end_ms = all.end_ms.max(more.end_ms);
+    /// The values of [`SELECTING_LABELS`] in these groups.
+    pub values: [BTreeSet<String>; 3],
+    groups: Vec<usize>,
 }
 
 impl MergedSeries {
-    pub fn may_have_pairs(&self, extent: SurveyExtent) -> bool {
-        // A small piece may happen to have the series of only one server.
-        let is_chance = extent.is_piece && self.len() <= MERGED_AT_ONCE_MAX;
-        self.servers.len() > 1
-            && (is_chance || (0..self.len()).any(|index| self.has_several_servers(index)))
-    }
-
-    /// Decodes the raw series, and collects evidence from each that begins or has a stale marker.
-    ///
-    /// # Errors
-    /// A chunk is damaged, or the query was canceled or lacks memory.
-    pub fn survey_pairs(
-        &self,
-        extent: SurveyExtent,
-        names: &Interner,
-        workers: Workers,
-    ) -> Result<PairSurvey, ReadError> {
-        let chunks = (0..self.len()).flat_map(|index| self.all_chunks(index));
-        let newest_ms = chunks.map(|chunk| chunk.max_ms).max().unwrap_or(i64::MIN);
-        let mut survey = PairSurvey {
-            extent,
-            changing: BTreeMap::new(),
-            families: BTreeMap::new(),
-            // A sample after the end may be in a chunk that was not selected.
-            newest_ms: newest_ms.min(extent.times.end_ms),
-            disputed_times: None,
-            targets_without_up: BTreeSet::new(),
-            disputed_values: Default::default(),
-        };
-        self.slot.expect_series(self.len());
-        query::in_order(
-            workers,
-            self.len().div_ceil(ITEM_SERIES),
-            &|item| self.find(item * ITEM_SERIES..self.len().min((item + 1) * ITEM_SERIES), extent),
-            &mut |found| found?.0.into_iter().try_for_each(|it| survey.record(it, self, names)),
-        )?;
-        Ok(survey)
-    }
-
-    /// Surveys a range of series. The returned budget accounts for the memory of the findings.
-    fn find(
-        &self,
-        series: Range<usize>,
-        extent: SurveyExtent,
-    ) -> Result<(Vec<Finding>, storage::Budget), ReadError> {
-        let TimeRange { start_ms, end_ms } = extent.times;
-        let needed_ms = if extent.latest_only { end_ms } else { start_ms };
-        let budget = self.slot.budget.part();
-        let mut found = Vec::new();
-        let mut buffer = Columns::default();
-        for index in series.filter(|index| self.is_comparable(*index)) {
-            self.slot.check()?;
-            if self.is_steady(index, extent.times, &mut buffer)? {
-                continue;
-            }
-            let samples = &self.read_around(index, extent.times, Aggregate::Average)?;
-            let servers = &self.servers_of(index);
-            let mut disputed_times = None;
-            let family = Copies { samples, servers, start_ms }.survey(|dispute| {
-                let is_needed = dispute.until_ms > needed_ms && dispute.from_ms <= end_ms;
-                // The successor may begin only after the end of the read.
-                let is_cut = dispute.markers_ms.is_some_and(|ms| (ms.0..ms.1).contains(&end_ms));
-                if is_needed && (dispute.is_open || is_cut || extent.is_piece) {
-                    let start_ms = start_ms.max(dispute.from_ms.saturating_sub(LOOKBACK_MS));
-                    let end_ms = dispute.from_ms.saturating_add(LOOKBACK_MS);
-                    widen(&mut disputed_times, TimeRange { start_ms, end_ms });
-                }
-            });
-            budget.take((FAMILY_BYTES + family.entries() * ENTRY_BYTES) as u64)?;
-            found.push(Finding { index, family, disputed_times });
-        }
-        Ok((found, budget))
-    }
-
-    /// Whether a series exists from the start of `times` and has no stale marker, as most do.
-    fn is_steady(
-        &self,
-        index: usize,
-        times: TimeRange,
-        buffer: &mut Columns,
-    ) -> Result<bool, ReadError> {
-        let may_be_old = |chunk: ChunkView<'_>| {
-            chunk.min_ms.saturating_sub(times.start_ms) < chunk.max_ms.saturating_sub(chunk.min_ms)
-        };
-        if !self.all_chunks(index).any(may_be_old) {
-            return Ok(false);
-        }
-        let mut is_old = false;
-        // Go backwards, because a stale marker is usually in the last chunk.
-        for chunk in self.replicas(index).into_iter().flat_map(|it| it.raw.into_iter().rev()) {
-            buffer.clear();
-            decode(chunk, with_lookahead(times), buffer)?;
-            if has_marker(&buffer.values) {
-                return Ok(false);
-            }
-            is_old |= buffer.timestamps.first_chunk().is_some_and(|[first, second]| {
-                first.abs_diff(times.start_ms) < second.abs_diff(*first)
-            });
-        }
-        Ok(is_old)
-    }
-
-    /// Whether the survey may end the series at other times than its stored stale markers do.
-    pub fn is_changing(&self, index: usize) -> bool {
-        self.survey.as_ref().is_some_and(|survey| survey.changing.contains_key(&index))
-    }
-
-    pub(super) fn read_surveyed(
-        &self,
-        survey: &PairSurvey,
-        index: usize,
-        wanted: &SampleSpec,
-        columns: &mut Columns,
+    /// Finds the groups, unless no series needs them. `is_partial` says that other pieces of the
+    /// query have further series.
+    pub fn find_groups(
+        &mut self,
+        tenant_label: &str,
+        names: &mut Interner,
+        is_partial: bool,
     ) -> Result<(), ReadError> {
-        let Some(id) = survey.changing.get(&index) else {
-            return read_steady(&self.replicas(index), wanted, &self.slot, columns);
-        };
-        let times = survey.extent.times;
-        let samples = &self.read_around(index, times, wanted.aggregate)?;
-        let copies = Copies { samples, servers: &self.servers_of(index), start_ms: times.start_ms };
-        let ends_ms = copies.ends(&survey.families[id], survey.newest_ms);
-        follow_with_ends(samples, &ends_ms, wanted, &self.slot, columns)
+        let copies = self.series.iter().map(|it| &it.first).chain(&self.further);
+        let mut servers = copies.map(|copy| copy.dropped);
+        let has_several = servers.next().is_some_and(|first| servers.any(|it| it != first));
+        // A small piece may happen to have the series of only one server.
+        let is_chance = is_partial && self.servers.len() > 1 && self.len() <= MERGED_AT_ONCE_MAX;
+        let mut stored = self.parts.iter().flat_map(|part| part.groups());
+        if !has_several && !is_chance && stored.all(|it| it.resolution_ms() == 0) {
+            return Ok(());
+        }
+        let wanted = GROUP_LABELS.into_iter().chain([tenant_label]);
+        let wanted = Vec::from_iter(wanted.map(|name| names.intern_name(name)));
+        let mut groups = Groups { of_series: vec![], all: vec![], is_partial, siblings: None };
+        let mut by_key = HashTable::<u32>::new();
+        for index in 0..self.len() {
+            let mut hasher = FixedHasher::default().build_hasher();
+            let own = self.pairs(index).iter().filter(|it| wanted.contains(&names.name_of(**it)));
+            own.for_each(|pair| hasher.write_u32(*pair));
+            let key = hasher.finish();
+            let all = &mut groups.all;
+            let entry =
+                by_key.entry(key, |at| all[*at as usize].key == key, |at| all[*at as usize].key);
+            let number = *entry.or_insert(all.len() as u32).get();
+            if number as usize == all.len() {
+                all.push(SeriesGroup { key, ..SeriesGroup::default() });
+            }
+            let group = &mut all[number as usize];
+            group.members.push(index as u32);
+            group.add_servers(self.copies(index).map(|copy| self.server_of(copy)));
+            groups.of_series.push(number);
+        }
+        self.slot
+            .budget
+            .take((groups.all.len() * GROUP_BYTES + self.len() * MEMBER_BYTES) as u64)?;
+        self.groups = Some(groups);
+        Ok(())
     }
 
-    /// Whether a survey covers a series. Deltas and downsampled values have no stale markers.
-    pub(super) fn is_comparable(&self, index: usize) -> bool {
-        let has_few_copies = self.series[index].further.len() < SERVERS_MAX;
-        (has_few_copies || self.servers_of(index).len() <= SERVERS_MAX)
-            && !self.is_delta(index)
-            && self.copies(index).all(|it| self.group(it).resolution_ms() == 0)
+    pub(super) fn group_of(&self, index: usize) -> Option<GroupOf<'_>> {
+        let groups = self.groups.as_ref()?;
+        let group = &groups.all[groups.of_series[index] as usize];
+        Some(GroupOf { merged: self, groups, group, slot: &self.slot })
     }
 
-    fn read_around(
+    /// `None` if the series of this piece suffice to judge each other within `times`.
+    pub fn unsettled(
         &self,
-        index: usize,
         times: TimeRange,
-        aggregate: Aggregate,
-    ) -> Result<Vec<Columns>, ReadError> {
-        let wanted = SampleSpec { times: with_lookahead(times), aggregate, resolution_max_ms: 0 };
-        read_each(&self.replicas(index), &wanted, &self.slot)
+        names: &Interner,
+    ) -> Result<Option<Unsettled>, ReadError> {
+        let Some(groups) = self.groups.as_ref().filter(|it| it.is_partial) else { return Ok(None) };
+        let mut shared = groups.all.iter().filter(|group| group.servers.len() > 1);
+        if self.len() > MERGED_AT_ONCE_MAX && shared.next().is_none() {
+            return Ok(None);
+        }
+        let wanted = SampleSpec { times, aggregate: Aggregate::Average, resolution_max_ms: 0 };
+        let mut found: Option<Unsettled> = None;
+        for (number, group) in groups.all.iter().enumerate() {
+            for &index in group.members.iter().take_while(|_| group.is_small()) {
+                let servers = self.raw_servers(index as usize);
+                let Some(changes) = changes_ms(&servers, &wanted, &self.slot)? else { continue };
+                let empty = Unsettled { times: changes, values: <_>::default(), groups: vec![] };
+                let all = found.get_or_insert(empty);
+                all.times.start_ms = all.times.start_ms.min(changes.start_ms);
+                all.times.end_ms = all.times.end_ms.max(changes.end_ms);
+                all.groups.push(number);
+                for (name, values) in SELECTING_LABELS.iter().zip(&mut all.values) {
+                    let mut pairs = self.pairs(index as usize).iter().map(|it| names.pair(*it));
+                    let value = pairs.find(|pair| pair.0 == *name).map_or("", |pair| pair.1);
+                    if values.len() <= SELECTING_VALUES_MAX && !values.contains(value) {
+                        values.insert(value.to_owned());
+                    }
+                }
+            }
+        }
+        Ok(found)
     }
 
-    /// The server IDs of a series, in the order of [`MergedSeries::replicas`].
-    fn servers_of(&self, index: usize) -> Vec<u64> {
-        let each = self.copies(index).map(|copy| self.servers[copy.dropped as usize]);
-        let mut servers = Vec::from_iter(each);
-        servers.dedup();
-        servers
+    /// Judges the `unsettled` groups by `siblings`, which must have the same dictionary.
+    pub fn add_siblings(&mut self, unsettled: Unsettled, mut siblings: MergedSeries) {
+        let labels = self.server_labels.iter().chain(&siblings.server_labels).cloned();
+        let labels = Vec::from_iter(BTreeSet::from_iter(labels));
+        self.order_servers_as_in(&labels);
+        siblings.order_servers_as_in(&labels);
+        let (Some(groups), Some(whole)) = (&mut self.groups, &siblings.groups) else { return };
+        let by_key = BTreeMap::from_iter(whole.all.iter().map(|it| it.key).zip(0..));
+        for number in unsettled.groups {
+            let group = &mut groups.all[number];
+            group.sibling = by_key.get(&group.key).copied();
+            let servers = group.sibling.iter().flat_map(|at: &usize| &whole.all[*at].servers);
+            let servers = Vec::from_iter(servers.copied());
+            group.add_servers(servers.into_iter());
+        }
+        groups.siblings = Some(Box::new((siblings, unsettled.times)));
     }
 
-    fn family_of(&self, index: usize, names: &Interner) -> FamilyId {
-        let mut target = FixedHasher::default().build_hasher();
-        self.group(self.series[index].first).tenant().as_str().hash(&mut target);
-        TARGET_LABELS.map(|name| self.label(index, name, names)).hash(&mut target);
-        let metric = FixedHasher::default().hash_one(self.label(index, METRIC_NAME, names));
-        FamilyId { target: target.finish(), metric }
+    /// Each read numbers the servers that it has found, so two reads must agree on their numbers.
+    fn order_servers_as_in(&mut self, all: &[ServerLabels]) {
+        for (server, labels) in self.servers.iter_mut().zip(&self.server_labels) {
+            server.order = all.partition_point(|it| it < labels) as u32;
+        }
+        let groups = self.groups.iter_mut().flat_map(|groups| &mut groups.all);
+        groups.flat_map(|it| &mut it.servers).for_each(|it| *it = self.servers[it.order as usize]);
     }
 
-    fn label<'n>(&self, index: usize, name: &str, names: &'n Interner) -> &'n str {
-        let mut pairs = self.pairs(index).iter().map(|pair| names.pair(*pair));
-        pairs.find(|pair| pair.0 == name).map_or("", |pair| pair.1)
+    /// All chunks of a series by server, for a selector over downsampled data.
+    pub(super) fn spans(&self, index: usize) -> Vec<ServerSpans<'_>> {
+        let copies = Vec::from_iter(self.copies(index));
+        let each = copies.chunk_by(|a, b| a.dropped == b.dropped).map(|own| {
+            let chunks = own.iter().flat_map(|copy| {
+                self.chunks(*copy).zip(std::iter::repeat(self.group(*copy).resolution_ms()))
+            });
+            ServerSpans::of(self.server_of(own[0]), chunks)
+        });
+        each.collect()
     }
 }
 
-/// Extends `times` to include each server's next sample, which the fetched chunks often contain.
-fn with_lookahead(times: TimeRange) -> TimeRange {
-    TimeRange { end_ms: times.end_ms.saturating_add(LOOKBACK_MS), ..times }
+impl SeriesGroup {
+    fn add_servers(&mut self, servers: impl Iterator<Item = Server>) {
+        for server in servers {
+            if let Err(at) = self.servers.binary_search(&server) {
+                self.servers.insert(at, server);
+            }
+        }
+    }
+
+    fn is_small(&self) -> bool {
+        self.members.len() < REPRESENTATIVE_SERIES
+    }
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct GroupOf<'m> {
+    merged: &'m MergedSeries,
+    groups: &'m Groups,
+    group: &'m SeriesGroup,
+    /// It pays for the memory, also for that of siblings.
+    slot: &'m QuerySlot,
+}
+
+impl<'m> GroupOf<'m> {
+    /// The whole group, and the steps for which it was read.
+    fn whole(self) -> Option<(GroupOf<'m>, TimeRange)> {
+        let (merged, times) = self.groups.siblings.as_deref()?;
+        let groups = merged.groups.as_ref()?;
+        Some((GroupOf { merged, groups, group: &groups.all[self.group.sibling?], ..self }, *times))
+    }
+
+    fn times(self) -> &'m (Vec<TimeRange>, i64) {
+        self.group.times.get_or_init(|| {
+            let each = Vec::from_iter(self.group.members.iter().map(|index| {
+                let none = TimeRange { start_ms: i64::MAX, end_ms: i64::MIN };
+                self.merged.all_chunks(*index as usize).fold(none, |all, chunk| TimeRange {
+                    start_ms: all.start_ms.min(chunk.min_ms),
+                    end_ms: all.end_ms.max(chunk.max_ms),
+                })
+            }));
+            let newest_ms = each.iter().map(|it| it.end_ms).max().unwrap_or(i64::MIN);
+            (each, newest_ms)
+        })
+    }
+
+    fn find_scrapes(self, slice: i64) -> Result<GroupScrapes, ReadError> {
+        let first_ms = slice.saturating_mul(SLICE_MS);
+        let start_ms = first_ms.saturating_sub(HISTORY_MS);
+        let end_ms = first_ms.saturating_add(SLICE_MS - 1);
+        let times = TimeRange { start_ms, end_ms };
+        let wanted = SampleSpec { times, aggregate: Aggregate::Average, resolution_max_ms: 0 };
+        let members = self.group.members.iter().zip(&self.times().0);
+        let near = members.filter(|(_, it)| it.start_ms <= end_ms && start_ms <= it.end_ms);
+        let near = Vec::from_iter(near.map(|(index, _)| *index as usize));
+        let is_near = |chunk: &ChunkView<'_>| chunk.overlaps(start_ms, end_ms);
+        let copies = near.iter().flat_map(|index| self.merged.copies(*index));
+        let copies = copies.filter(|copy| self.merged.chunks(*copy).any(|it| is_near(&it)));
+        let servers = BTreeSet::from_iter(copies.map(|copy| copy.dropped));
+        GroupScrapes::of(end_ms, self.groups.is_partial, |add| {
+            // One server cannot object to its own series.
+            for index in near.iter().filter(|_| (2..=SERVERS_MAX).contains(&servers.len())) {
+                proto::throttle::point();
+                let mut copies = Vec::new();
+                let servers = self.merged.raw_servers(*index);
+                decode_each(&servers, is_near, &wanted, self.slot, &mut copies)?;
+                add(&copies);
+            }
+            Ok(())
+        })
+    }
+
+    /// All selectors of a query have the same lookback.
+    pub(super) fn presence(self, lookback_ms: i64) -> Result<Arc<GroupPresence>, ReadError> {
+        let mut known = self.group.presence.lock();
+        if let Some(presence) = &*known {
+            return Ok(presence.clone());
+        }
+        let members = self.group.members.iter();
+        let series = Vec::from_iter(members.map(|index| self.merged.spans(*index as usize)));
+        let presence = GroupPresence::of(&self.group.servers, &series, lookback_ms)?;
+        self.slot.budget.take(presence.bytes() as u64)?;
+        Ok(known.insert(presence.into()).clone())
+    }
+}
+
+impl Group for GroupOf<'_> {
+    fn servers(&self) -> &[Server] {
+        &self.group.servers
+    }
+
+    fn newest_ms(&self) -> i64 {
+        self.times().1.max(self.whole().map_or(i64::MIN, |(whole, _)| whole.newest_ms()))
+    }
+
+    fn scrapes_at(&self, time_ms: i64) -> Result<Arc<GroupScrapes>, ReadError> {
+        if let Some((whole, times)) = self.whole()
+            && (times.start_ms..=times.end_ms).contains(&time_ms)
+        {
+            return whole.scrapes_at(time_ms);
+        }
+        let slice = time_ms.div_euclid(SLICE_MS);
+        // Other threads wait, or they would all decode the group.
+        let mut slices = self.group.slices.lock();
+        if let Some(scrapes) = slices.get(&slice) {
+            return Ok(scrapes.clone());
+        }
+        let scrapes = Arc::new(self.find_scrapes(slice)?);
+        let mut bytes = scrapes.bytes();
+        if self.group.members.len() <= UNCACHED_SERIES_MAX {
+            bytes = bytes.saturating_sub(slices.pop_first().map_or(0, |(_, it)| it.bytes()));
+        }
+        self.slot.budget.take(bytes as u64)?;
+        slices.insert(slice, scrapes.clone());
+        Ok(scrapes)
+    }
 }

@@ -4,9 +4,7 @@
 //! shards that scrape the same target have copies. So the reader gets a warning. See ADR 0048.
 
 use std::collections::BTreeMap;
-use std::hash::BuildHasher;
 
-use proto::maps::FixedHasher;
 use query::Columns;
 use storage::PackedSeries;
 use storage::head::ENCODING_EXEMPLARS;
@@ -15,9 +13,10 @@ use storage::packed::PackedGroup;
 use super::{CopyAt, MergedSeries};
 use crate::read::context::replica_labels::{FIRST_SHARD, shard_of};
 use crate::read::context::{LabelRules, Notice, TimeRange};
-use crate::read::decode::ha_pairs::ends::{SHARD_SHIFT, UNLABELED};
+use crate::read::decode::ha_pairs::Server;
 use crate::read::decode::samples::decode;
 
+const RECEIVER_LABEL: &str = "receive_replica";
 /// A target that moves to another shard is scraped by both for at most this long.
 const HANDOVER_MS_MAX: i64 = 5 * 60_000;
 /// After a stale marker, the other server of a pair follows within this time.
@@ -34,7 +33,7 @@ struct ShardServer<'m> {
 impl<'m> ShardServer<'m> {
     fn of(label: &'m str, value: &'m str) -> Option<ShardServer<'m>> {
         // Thanos Receive nodes hold copies, even if their names look like those of shards.
-        (label != "receive_replica").then(|| ShardServer { shard: shard_of(value), label, value })
+        (label != RECEIVER_LABEL).then(|| ShardServer { shard: shard_of(value), label, value })
     }
 
     fn at(self, ms: i64, has_marker: bool) -> ShardSpan<'m> {
@@ -46,12 +45,11 @@ impl<'m> ShardServer<'m> {
     }
 }
 
-/// Identifies the server that has these replica labels.
-pub(super) fn server_id(labels: &[(&str, &str)]) -> u64 {
+/// The server that has these replica labels.
+pub(super) fn server(order: u32, labels: &[(String, String)]) -> Server {
     let each = labels.iter().filter_map(|(name, value)| ShardServer::of(name, value));
-    let shard: u64 = each.filter_map(|server| server.shard.parse().ok()).max().unwrap_or(0);
-    let hash = FixedHasher::default().hash_one(labels) >> (u64::BITS - SHARD_SHIFT);
-    if labels.is_empty() { UNLABELED } else { shard << SHARD_SHIFT | hash }
+    let shard = each.filter_map(|server| server.shard.parse().ok()).max().unwrap_or(0);
+    Server { order, shard, is_receiver: labels.iter().any(|it| it.0 == RECEIVER_LABEL) }
 }
 
 /// A time for which one shard has a series without a break.
@@ -121,7 +119,7 @@ impl MergedSeries {
                 Some((own.chain(ShardServer::hidden_in(group)).max()?, copy))
             }));
             copies.iter().find(|it| it.0.shard != copies[0].0.shard)?;
-            let spans = self.spans(&copies);
+            let spans = self.shard_spans(&copies);
             let mut all = spans.array_windows().filter(|[a, b]| a.server.shard != b.server.shard);
             let [one, other] = all.find(|[a, b]| !a.hands_over_to(b))?;
             let both = [one.server.min(other.server), one.server.max(other.server)];
@@ -131,7 +129,7 @@ impl MergedSeries {
     }
 
     /// In the order of their ends. Only chunks that are near another shard's times are decoded.
-    fn spans<'m>(&self, copies: &[(ShardServer<'m>, CopyAt)]) -> Vec<ShardSpan<'m>> {
+    fn shard_spans<'m>(&self, copies: &[(ShardServer<'m>, CopyAt)]) -> Vec<ShardSpan<'m>> {
         let times = Vec::from_iter(copies.iter().filter_map(|(server, copy)| {
             let start_ms = self.chunks(*copy).map(|it| it.min_ms).min()?;
             let end_ms = self.chunks(*copy).map(|it| it.max_ms).max()?;

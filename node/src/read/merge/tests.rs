@@ -9,12 +9,13 @@ use journal::files::memory::MemoryFiles;
 use proptest::prelude::*;
 use proto::ids::tenant_seed;
 use proto::{Epoch, Labels, SampleBatch, SeriesId, TenantName};
+use query::{Aggregate, Columns};
 use storage::head::{Head, HeadOptions};
 use storage::{Chunk, Selection, SeriesChunks};
 
 use super::*;
-use crate::read::context::TimeRange;
-use crate::read::decode::ha_pairs::follow_one;
+use crate::read::decode::downsampled::ReadPurpose;
+use crate::read::decode::samples::{SampleSpec, read_replicas};
 
 fn chunk(min_ms: i64, data: &'static [u8]) -> Chunk {
     Chunk { min_ms, max_ms: min_ms + 1, encoding: 1, data: Bytes::from_static(data) }
@@ -217,7 +218,7 @@ fn repacked(head: &Head, selection: &Selection) -> Vec<PackedSeries> {
 }
 
 /// The answer by definition: groups the replicas by their labels in the answer, sorts them by the
-/// labels that they lost, joins all copies of a replica, and follows one replica.
+/// labels that they lost, joins all copies of a replica, and then the replicas.
 fn model(all: &[(bool, u8, u8, BTreeSet<i64>)], replica: bool, times: TimeRange) -> Shown {
     let mut replicas: BTreeMap<String, BTreeMap<u8, Samples>> = BTreeMap::new();
     for (is_b, job, kind, samples) in all {
@@ -230,30 +231,21 @@ fn model(all: &[(bool, u8, u8, BTreeSet<i64>)], replica: bool, times: TimeRange)
             pairs.push(("replica", format!("r{kind}")));
         }
         let labels = Labels::from_pairs(pairs).unwrap().to_string();
-        let in_time = samples.iter().filter(|time| (times.start_ms..=times.end_ms).contains(*time));
         // First the copies that lost nothing, then those without replica r2, r3.
         let copies = replicas.entry(labels).or_default().entry(*kind).or_default();
-        copies.extend(in_time.map(|time| (*time, value(*kind, *time))));
+        copies.extend(samples.iter().map(|time| (*time, value(*kind, *time))));
     }
     let all = replicas.into_iter().map(|(labels, replicas)| (labels, followed(replicas, times)));
     all.filter(|(_, samples)| !samples.is_empty()).collect()
 }
 
 fn followed<K>(replicas: BTreeMap<K, Samples>, times: TimeRange) -> Vec<(i64, u64)> {
-    let mut found: Option<Columns> = None;
-    for samples in replicas.into_values() {
-        let mut replica = Columns::default();
-        samples.into_iter().for_each(|(time, value)| replica.push(time, value));
-        found = Some(match found {
-            None => replica,
-            Some(first) => {
-                let mut both = Columns::default();
-                follow_one(&first, &replica, &wanted(times), &mut both);
-                both
-            }
-        });
-    }
-    let found = found.unwrap_or_default();
+    let chunks = Vec::from_iter(replicas.into_values().map(storage::chunk::encode));
+    let raw = chunks.iter().flatten().flatten().map(|chunk| vec![chunk.view()]);
+    let replicas = Vec::from_iter(raw.map(|raw| Replica { raw, downsampled: Vec::new() }));
+    let mut found = Columns::default();
+    let slot = QuerySlot::default();
+    read_replicas(&replicas, &wanted(times), ReadPurpose::Range, &slot, &mut found).unwrap();
     let values = found.values.iter().map(|value| value.to_bits());
     found.timestamps.iter().copied().zip(values).collect()
 }
@@ -274,7 +266,8 @@ proptest! {
         length in 0i64..40,
     ) {
         let times = TimeRange { start_ms: start * 1_000, end_ms: (start + length) * 1_000 };
-        let selection = selection(times);
+        // The rule for HA pairs sees a margin around these times.
+        let selection = selection(TimeRange::ALWAYS);
         let heads = [head(&here), head(&there)];
         let replica_labels: &[&str] = if replica { &["replica"] } else { &[] };
         let all: Vec<_> = here.iter().chain(&there).cloned().collect();

@@ -71,6 +71,7 @@ fn row(condition: Condition) -> [Cell; Route::ALL.len()] {
         // Only samples show these two.
         ShardsMerged =>       [W, W, W, F,  W, W,   W, F, F, W, F,   O, O, O, O, O, O, O, O],
         Switching =>          [W, W, W, F,  O, W,   W, F, O, W, F,   O, O, O, O, O, O, O, O],
+        ServersDisagree =>    [O, O, O, O,  O, O,   W, O, O, O, O,   O, O, O, O, O, O, O, O],
         SplitByLabel =>       [W, W, W, W,  W, W,   O, O, O, W, O,   W, W, W, W, W, W, W, O],
         SplitByTenant =>      [W, W, W, W,  O, O,   O, O, O, W, O,   W, W, W, W, W, W, W, O],
         NotRestored =>        [W, W, W, F,  W, W,   W, F, F, W, F,   W, W, W, W, W, W, W, O],
@@ -125,6 +126,7 @@ fn condition_of(notice: &Notice) -> Condition {
         Notice::NotDeduplicated { .. } => Condition::NotDeduplicated,
         Notice::InterleavedSenders => Condition::InterleavedSenders,
         Notice::ShardsMerged { .. } => Condition::ShardsMerged,
+        Notice::ServersDisagree { .. } => Condition::ServersDisagree,
         Notice::Switching => Condition::Switching,
         Notice::SplitByLabel { .. } => Condition::SplitByLabel,
         Notice::SplitByTenant { .. } => Condition::SplitByTenant,

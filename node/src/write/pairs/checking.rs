@@ -1,16 +1,17 @@
 //! Looks for the counterparts of a standby's samples, and stores those that have none.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
 use proto::SeriesId;
 use proto::maps::FixedHasher;
 
-use super::plan::{Tally, has_counterpart, is_foreign};
+use super::plan::{Lack, Tally, has_counterpart, is_foreign};
 use super::{Kept, Server};
 use crate::metrics::Reason;
+use crate::write::builder::Built;
 use crate::write::replica::Reading;
-use crate::write::request::{Request, shown};
+use crate::write::request::{AcceptedTime, Request, shown};
 use crate::write::{Ingester, WriteError};
 
 /// A check looks up so many samples, from at most so many requests.
@@ -19,29 +20,31 @@ const CHECKED_REQUESTS: usize = 8;
 /// Each sample is looked up for this long after a difference. The stale markers of the series that
 /// were stored come up to two intervals later.
 const CAREFUL_MS: i64 = 3 * 60_000;
-/// A target is named when checks this far apart have missed its series. Pods that come and go
-/// differ for a shorter time.
+/// A target is named when checks this far apart have missed the same series of it. Pods that come
+/// and go differ for a shorter time.
 const LASTING_MS: i64 = 5 * 60_000;
-/// Most targets of a server that are remembered, and for how long after their last miss.
+/// Most series of a server that are remembered, and for how long after their last miss.
 const SUSPECTS_MAX: usize = 256;
-const SUSPECT_MS_MAX: i64 = 60 * 60_000;
+const SUSPECT_MS_MAX: i64 = 10 * 60_000;
 
 /// What a node's checks of one server have found.
 #[derive(Default)]
 pub(super) struct Findings {
+    has_recalled: bool,
     has_failed: bool,
+    lack: Lack,
     /// Until then each sample is looked up.
     careful_until_ms: i64,
-    /// When checks have first and last missed series of each target.
-    suspects: BTreeMap<String, [i64; 2]>,
+    /// When checks have first and last missed each series.
+    suspects: BTreeMap<SeriesId, [i64; 2]>,
 }
 
 /// The result of one check.
 #[derive(Default)]
 struct Check {
     tally: Tally,
-    /// Some of the targets of the missing samples.
-    targets: BTreeSet<String>,
+    /// Some of the series that the elected server has not had lately, with their targets.
+    targets: BTreeMap<SeriesId, String>,
 }
 
 impl Ingester {
@@ -58,14 +61,15 @@ impl Ingester {
         let mut check = Check::default();
         let samples_max = CHECKED_SAMPLES / requests.len().clamp(1, CHECKED_REQUESTS);
         for at in spread(requests.len(), CHECKED_REQUESTS, now_ms) {
-            self.find_missing(server, requests[at], samples_max, &mut check).await?;
+            self.find_missing(server, requests[at], samples_max, findings, &mut check).await?;
         }
         let was_careful = now_ms < findings.careful_until_ms;
         let mut missing = Vec::new();
         if (was_careful || check.tally.needs_care()) && requests.iter().any(|it| !it.is_stored) {
             check = Check::default();
             for kept in requests {
-                missing.push(self.find_missing(server, kept, usize::MAX, &mut check).await?);
+                missing
+                    .push(self.find_missing(server, kept, usize::MAX, findings, &mut check).await?);
             }
         }
         if check.tally.needs_care() {
@@ -77,10 +81,15 @@ impl Ingester {
             }
         }
         let Check { tally, targets } = check;
-        if tally.has_failed() {
+        let times = requests.iter().fold(requests[0].times, |all, kept| AcceptedTime {
+            from_ms: all.from_ms.min(kept.times.from_ms),
+            to_ms: all.to_ms.max(kept.times.to_ms),
+        });
+        let has_lasted = findings.lack.has_lasted(tally, times);
+        if tally.has_failed() || has_lasted {
             // A single check may have met a short outage of the elected server.
             let is_total = tally.foreign == tally.checked && tally.checked >= CHECKED_SAMPLES;
-            let differs = is_recent && (findings.has_failed || is_total);
+            let differs = is_recent && (findings.has_failed || is_total || has_lasted);
             self.note_failed_check(server, requests[0], tally, differs);
         } else if let Some(target) = findings.lasting_among(targets, now_ms) {
             self.report(server, |seen| seen.lacking = Some((now_ms, target)));
@@ -89,32 +98,74 @@ impl Ingester {
         Ok(())
     }
 
+    /// After a restart of all nodes, none remembers which standbys are no twins. Their samples
+    /// would then wait for two checks, unseen and only in memory. But the stored series still show
+    /// it: they have the standby's label, and the elected server lacks them.
+    pub(super) async fn recall(
+        &self,
+        server: &Server,
+        kept: &Kept,
+        findings: &mut Findings,
+    ) -> Result<(), WriteError> {
+        let state = self.routing.cluster().state();
+        let first_term = state.pairs().get(&server.pair).and_then(|pair| pair.terms().next());
+        // Before the election, both servers were stored with their labels.
+        let is_old = first_term.is_some_and(|it| self.now_ms() - it.began_ms > CAREFUL_MS);
+        if !findings.has_recalled && is_old && !kept.is_stored {
+            let unlabeled = self.tally_of(self.read_unlabeled(server, kept).await).await?;
+            if unlabeled.has_failed() {
+                let labeled = self.tally_of(self.read_labeled(server, kept).await).await?;
+                if (labeled.checked - labeled.foreign) * 4 > labeled.checked {
+                    self.note_failed_check(server, kept, unlabeled, true);
+                }
+            }
+        }
+        findings.has_recalled = true;
+        Ok(())
+    }
+
+    /// Counts the series of a request that have no recent sample.
+    async fn tally_of(&self, read: Result<Built, WriteError>) -> Result<Tally, WriteError> {
+        let Some(request) = storable(read)? else { return Ok(Tally::default()) };
+        let series = spread(request.series(), CHECKED_SAMPLES, 0);
+        let asked = Vec::from_iter(series.filter_map(|at| Some((at, request.time_of(at)?))));
+        let lasts = self.router.last_samples(&request, &asked, Reading::Current).await?;
+        let foreign = asked.iter().zip(lasts).filter(|(it, last)| is_foreign(it.1, *last)).count();
+        Ok(Tally { checked: asked.len(), missing: foreign, foreign })
+    }
+
     /// Looks up some samples of a request, and returns the series of those without a counterpart.
     async fn find_missing(
         &self,
         server: &Server,
         kept: &Kept,
         samples_max: usize,
+        findings: &Findings,
         check: &mut Check,
     ) -> Result<Vec<SeriesId>, WriteError> {
-        let request = match self.read_unlabeled(server, kept).await {
-            Ok(built) => built.request,
-            Err(error @ WriteError::Unavailable(_)) => return Err(error),
-            // It could not be stored either.
-            Err(_) => return Ok(Vec::new()),
+        let Some(request) = storable(self.read_unlabeled(server, kept).await)? else {
+            return Ok(Vec::new());
         };
         let series = spread(request.series(), samples_max, kept.body.arrived_ms);
-        let asked = Vec::from_iter(series.filter_map(|at| Some((at, request.time_of(at)?))));
+        let mut asked = Vec::from_iter(series.filter_map(|at| Some((at, request.time_of(at)?))));
+        let drawn = asked.len();
+        // Chance would hardly draw a suspect again. They must not distort the tally.
+        let suspects =
+            (0..request.series()).filter(|at| findings.suspects.contains_key(&request.ids[*at]));
+        asked.extend(suspects.filter_map(|at| Some((at, request.time_of(at)?))));
         let lasts = self.router.last_samples(&request, &asked, Reading::Current).await?;
-        check.tally.checked += asked.len();
+        check.tally.checked += drawn;
         let mut missing = Vec::new();
-        for ((series, time_ms), last) in asked.into_iter().zip(lasts) {
-            if !has_counterpart(time_ms, last) {
+        for (number, ((series, time_ms), last)) in asked.into_iter().zip(lasts).enumerate() {
+            let id = request.ids[series];
+            if number < drawn && !has_counterpart(time_ms, last) {
                 check.tally.foreign += usize::from(is_foreign(time_ms, last));
-                missing.push(request.ids[series]);
-                if missing.len() <= CHECKED_SAMPLES && check.targets.len() < SUSPECTS_MAX {
-                    check.targets.insert(target_of(&request, series));
-                }
+                missing.push(id);
+            }
+            if is_foreign(time_ms, last)
+                && (number >= drawn || check.targets.len() < CHECKED_SAMPLES)
+            {
+                check.targets.insert(id, target_of(&request, series));
             }
         }
         check.tally.missing += missing.len();
@@ -141,19 +192,33 @@ impl Ingester {
 }
 
 impl Findings {
-    /// Notes the targets that a check has missed, and returns one that it has missed for long.
-    fn lasting_among(&mut self, targets: BTreeSet<String>, now_ms: i64) -> Option<String> {
+    /// Notes the series that a check has missed, and returns the target of one that it has missed
+    /// for long.
+    fn lasting_among(
+        &mut self,
+        targets: BTreeMap<SeriesId, String>,
+        now_ms: i64,
+    ) -> Option<String> {
         self.suspects.retain(|_, [_, last_ms]| now_ms - *last_ms < SUSPECT_MS_MAX);
         let mut lasting = None;
-        for target in targets {
-            if self.suspects.len() >= SUSPECTS_MAX && !self.suspects.contains_key(&target) {
+        for (id, target) in targets {
+            if self.suspects.len() >= SUSPECTS_MAX && !self.suspects.contains_key(&id) {
                 continue;
             }
-            let [first_ms, last_ms] = self.suspects.entry(target.clone()).or_insert([now_ms; 2]);
+            let [first_ms, last_ms] = self.suspects.entry(id).or_insert([now_ms; 2]);
             *last_ms = now_ms;
             lasting = lasting.or((now_ms - *first_ms >= LASTING_MS).then_some(target));
         }
         lasting
+    }
+}
+
+/// `None` for a request that could not be stored either.
+fn storable(read: Result<Built, WriteError>) -> Result<Option<Request>, WriteError> {
+    match read {
+        Ok(built) => Ok(Some(built.request)),
+        Err(error @ WriteError::Unavailable(_)) => Err(error),
+        Err(_) => Ok(None),
     }
 }
 
@@ -173,6 +238,8 @@ fn target_of(request: &Request, series: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
 
     #[test]
@@ -188,12 +255,13 @@ mod tests {
     }
 
     #[test]
-    fn only_a_target_that_is_missed_for_minutes_is_named() {
+    fn a_target_is_named_only_if_the_same_series_is_missed_for_minutes() {
         let mut findings = Findings::default();
-        for (minute, target, is_named) in
-            [(0, "a", false), (4, "a", false), (5, "b", false), (6, "a", true), (70, "a", false)]
+        for (minute, series, is_named) in
+            [(0, 1, false), (4, 1, false), (5, 2, false), (6, 1, true), (70, 1, false)]
         {
-            let named = findings.lasting_among([target.to_owned()].into(), minute * 60_000);
+            let named = findings
+                .lasting_among([(SeriesId(series), "target".to_owned())].into(), minute * 60_000);
             assert_eq!(named.is_some(), is_named, "{minute}");
         }
     }

@@ -19,7 +19,7 @@ use crate::write::SeriesWriter;
 use crate::write::relabeling::Split;
 use crate::write::request::{AcceptedTime, Counted, LabelSpans, Portion, Request, SeriesRules};
 
-/// Most servers of a pair. Queries compare no more.
+/// Most servers of a pair.
 pub(super) const SERVERS_MAX: usize = 8;
 /// Most servers that one request is searched for.
 const SENDERS_MAX: usize = 2 * PAIRS_MAX;

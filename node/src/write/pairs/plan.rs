@@ -18,6 +18,11 @@ const REACH_MS_MAX: i64 = 5 * 60_000;
 const OVERDUE_MS: i64 = 8_000;
 /// Kept requests are checked together when the oldest has waited this long for that.
 const CHECK_EVERY_MS: i64 = 10_000;
+/// When the elected server is this far past a standby's sample, its node has checked it.
+pub(super) const CHECKED_AFTER_MS: i64 = STANDBY_KEPT_MS + 2 * CHECK_EVERY_MS;
+/// An elected server that lacks many series for this long is not just restarting: the standby would
+/// have taken over by then.
+const LACKING_MS_MIN: i64 = 40_000;
 /// A request is checked after this time even if the elected server never gets past it.
 const KEPT_MS_MAX: i64 = 5 * 60_000;
 
@@ -83,6 +88,13 @@ pub(super) struct Floor {
 impl Floor {
     pub const NONE: Floor = Floor { values_ms: i64::MIN, markers_ms: i64::MIN, end_ms: i64::MIN };
 
+    /// For a series that the last server has never had, although it has scraped up to `until_ms`.
+    /// Older samples of it would overlap the version that this server has seen in their place.
+    pub fn of_new_series(until_ms: i64, interval_ms: i64) -> Floor {
+        let from_ms = until_ms - interval_ms * 3 / 2;
+        Floor { values_ms: from_ms, markers_ms: from_ms, end_ms: from_ms }
+    }
+
     pub fn after(last: LastSample) -> Floor {
         let LastSample { time_ms, interval_ms, .. } = last;
         let mut margin_ms = interval_ms.map_or(MARGIN_MS_UNKNOWN, |ms| MARGIN_MS_MAX.min(ms / 3));
@@ -134,6 +146,27 @@ impl End {
         } else {
             End::At(marker_ms.max(last.time_ms + 1))
         }
+    }
+}
+
+/// Whether a standby's series with its replica label still shows at the time of its stale marker.
+pub(super) fn needs_own_marker(marker_ms: i64, last: Option<LastSample>) -> bool {
+    last.is_some_and(|it| !it.is_marker && (1..=REACH_MS_MAX).contains(&(marker_ms - it.time_ms)))
+}
+
+/// Notices an elected server that goes on sending, but has lost many of its targets.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Lack {
+    since_ms: Option<i64>,
+}
+
+impl Lack {
+    /// Adds a check of the samples at these times. Returns whether the lack has lasted.
+    pub fn has_lasted(&mut self, tally: Tally, times: AcceptedTime) -> bool {
+        let is_large = tally.needs_care() && tally.missing * 4 > tally.checked;
+        // The first check may be of a long time, with the gap only at its end.
+        self.since_ms = is_large.then(|| self.since_ms.unwrap_or(times.to_ms));
+        self.since_ms.is_some_and(|since_ms| times.to_ms - since_ms >= LACKING_MS_MIN)
     }
 }
 

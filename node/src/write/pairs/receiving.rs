@@ -34,7 +34,7 @@ impl Ingester {
         }
         let Some(body) = body else { return Ok(()) };
         let markers = senders.iter().flat_map(|sender| &sender.markers);
-        let marker_bytes = markers.map(|(labels, _)| labels.as_bytes().len() + ENDING_BYTES);
+        let marker_bytes = markers.map(|(labels, _)| 2 * (labels.as_bytes().len() + ENDING_BYTES));
         let bytes = body.bytes.len() + senders.len() * KEPT_BYTES + marker_bytes.sum::<usize>();
         let mut kept = Vec::new();
         for sender in &senders {
@@ -55,7 +55,9 @@ impl Ingester {
             }
             written.copies = 0;
             let marked = senders.into_iter().filter(|sender| !sender.markers.is_empty());
-            arrived.endings.extend(marked.map(|it| (it.server, Endings::new(&body, it.markers))));
+            for Sender { server, markers, .. } in marked {
+                arrived.endings.extend(Endings::of(&body, markers).map(|it| (server.clone(), it)));
+            }
         }
         arrived.kept.append(&mut kept);
         Ok(())

@@ -41,9 +41,19 @@ impl Ingester {
                 let lasts = self.router.last_samples(&request, &asked, Reading::First).await?;
                 let shortest_ms = lasts.iter().filter_map(|last| (*last)?.interval_ms).min();
                 self.report(server, |seen| seen.interval_ms = shortest_ms.unwrap_or(0));
+                let longest_ms = lasts.iter().filter_map(|last| (*last)?.interval_ms).max();
+                let of_new =
+                    longest_ms.map_or(Floor::NONE, |ms| Floor::of_new_series(until_ms, ms));
+                let mut new = Vec::new();
                 for (id, last) in request.ids.iter().zip(lasts) {
                     let last = last.filter(|last| last.time_ms <= until_ms);
-                    release.floors.extend(last.map(|last| (*id, Floor::after(last))));
+                    release.floors.insert(*id, last.map_or(of_new, Floor::after));
+                    new.extend(last.is_none().then_some(*id));
+                }
+                if !new.is_empty() && kept.times.from_ms < of_new.values_ms {
+                    let mut early = kept.clone();
+                    early.times.to_ms = early.times.to_ms.min(of_new.values_ms - 1);
+                    self.release_some(server, &early, new).await?;
                 }
             }
         }
@@ -71,6 +81,16 @@ impl Ingester {
         kept: &Kept,
     ) -> Result<Built, WriteError> {
         self.read_again(server, kept, Release::of(kept), Limited::Acknowledged).await
+    }
+
+    /// The series as they were sent.
+    pub(super) async fn read_labeled(
+        &self,
+        server: &Server,
+        kept: &Kept,
+    ) -> Result<Built, WriteError> {
+        let release = Release { keeps_label: true, ..Release::of(kept) };
+        self.read_again(server, kept, release, Limited::Acknowledged).await
     }
 
     async fn read_again(

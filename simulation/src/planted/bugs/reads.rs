@@ -69,7 +69,7 @@ pub const BUGS: [Bug; 14] = [
     bug(
         "G134",
         "successor-ends-nothing",
-        "a series of an HA pair lasts although one server has found its successor",
+        "an HA pair shows the series of both servers, and not those of its leader",
         &["I45"],
         "a target shows two versions until the other server's next scrape",
     ),

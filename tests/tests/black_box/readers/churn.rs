@@ -28,8 +28,6 @@ fn scrape(server: usize, number: usize, time_ms: i64, has_up: bool) -> Vec<Writt
     for (job, servers) in JOBS {
         let scrapes = servers.get(server).unwrap_or(&"");
         let Some(found) = scrapes.get(number..=number).filter(|it| *it != "-") else { continue };
-        // Only `up` shows that a server was down.
-        let has_up = has_up || servers.concat().contains('-');
         let before = &scrapes[number.saturating_sub(1)..][..1];
         let samples = [
             (found != "x").then_some(("build_info", found, 1.0)),
@@ -54,27 +52,17 @@ fn scrape(server: usize, number: usize, time_ms: i64, has_up: bool) -> Vec<Writt
 }
 
 fn assert_one_version(node: &Node, start_ms: i64, end_ms: i64) {
-    for (text, series) in [
-        ("count by (job, tenant_id) (build_info)", 2 * JOBS.len()),
-        // Neither selector has both a series and its successor.
-        (
-            "count by (tenant_id) (build_info{job='first',version='1'} or \
-             build_info{job='first',version='2'})",
-            2,
-        ),
-    ] {
-        let found =
-            query::range(node.at.http, text, start_ms, end_ms, "1").expect("a response").series();
-        assert_eq!(found.len(), series, "{text}: {found:?}");
-        for series in found {
-            let ones = series.points.iter().filter(|(_, count)| count == "1").count() as i64;
-            assert_eq!(ones, (end_ms - start_ms) / 1000 + 1, "{text}: {series:?}");
-        }
+    let text = "count by (job, tenant_id) (build_info)";
+    let found =
+        query::range(node.at.http, text, start_ms, end_ms, "1").expect("a response").series();
+    assert_eq!(found.len(), 2 * JOBS.len(), "{found:?}");
+    for series in found {
+        let ones = series.points.iter().filter(|(_, count)| count == "1").count() as i64;
+        assert_eq!(ones, (end_ms - start_ms) / 1000 + 1, "{series:?}");
     }
 }
 
 #[test]
-#[ignore = "covered by node/src/read/decode/ha_pairs/ends/tests.rs"]
 fn a_pair_shows_one_version_of_each_target_at_all_times() {
     let mut cluster = ClusterPlan::of(2).make();
     cluster.nodes[1].flags.push("--debug.split-queries".to_owned());

@@ -82,7 +82,6 @@ fn a_graph_has_no_dip_while_the_servers_are_down_in_turn() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/decode/ha_pairs/gaps.rs"]
 fn pods_that_come_and_go_have_the_rate_of_one_server() {
     let cluster = ClusterPlan::of(1).start();
     let node = &cluster.nodes[0];

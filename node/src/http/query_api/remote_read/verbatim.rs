@@ -18,6 +18,7 @@ pub(crate) enum Caveat {
     Downsampled,
     ShardsMerged,
     NotRestored,
+    FalseResets,
 }
 
 /// A series that matches several selectors must appear once.
@@ -37,6 +38,7 @@ pub(super) fn caveats(notices: &Notices) -> Vec<HeaderValue> {
         let caveat = match notice {
             Notice::ShardsMerged { .. } => Caveat::ShardsMerged,
             Notice::NotRestored { .. } => Caveat::NotRestored,
+            Notice::ServersDisagree { .. } => Caveat::FalseResets,
             _ if notice.is_coarser() => Caveat::Downsampled,
             _ => Caveat::Incomplete,
         };

@@ -12,7 +12,7 @@ use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES};
 use super::counters::{GAP_MS_MIN, end_of_window};
 use super::{ReadPurpose, read_downsampled, read_with_runs, whole};
 use crate::read::context::{QuerySlot, ReadError};
-use crate::read::decode::ha_pairs::follow_one;
+use crate::read::decode::ha_pairs::follow::follow_one;
 use crate::read::decode::ha_pairs::windows::SOUGHT_MAX;
 use crate::read::decode::samples::{Replica, SampleSpec, forget_hints};
 

@@ -23,7 +23,7 @@ fn raw(start_ms: i64, end_ms: i64) -> Samples {
 }
 
 /// A chunk as Thanos makes it of raw samples.
-fn downsampled(samples: &[(i64, f64)], resolution_ms: i64) -> Chunk {
+pub(crate) fn downsampled(samples: &[(i64, f64)], resolution_ms: i64) -> Chunk {
     let mut aggregates = vec![Vec::new(); 5];
     aggregates[4].push(samples[0]);
     let mut counter = samples[0].1;

@@ -117,6 +117,11 @@ impl<'c> PairCounter<'c> {
         }
     }
 
+    /// Whether later values depend on the earlier ones.
+    pub(super) fn is_shifted(&self) -> bool {
+        self.shift.is_some() || self.histogram_shift.is_some()
+    }
+
     /// Appends up to `length` floats from `first` on, and stops at a decrease. Returns how many.
     pub(super) fn append_rising(
         &mut self,
@@ -160,7 +165,10 @@ impl<'c> PairCounter<'c> {
             let is_reset = new.value < old.value / 2.0 && !old.is_downsampled();
             return if is_reset { CounterStep::Reset } else { at_least_level(old, new) };
         };
-        if base.value <= old.value && old.value <= new.value {
+        // After an outage of the new server, the old one has caught up with `base` even if it lags.
+        let after_base = old.earlier(base.time_ms.saturating_add(1)).last();
+        let lags = after_base.is_some_and(|it| it.value < base.value) && !old.fell_since(since_ms);
+        if base.value <= old.value && old.value <= new.value && (!lags || old.is_downsampled()) {
             return CounterStep::AsSeen;
         }
         if new.value < base.value {

@@ -1,150 +1,347 @@
-//! Reads an HA pair for a function of a range selector.
+//! Point 4 of the rule: **a range takes the server that misses least,** and gives that server's own
+//! result. Only if each has a gap that another one lacks are their values stitched together.
 //!
-//! A switch of server within a range leaves uneven distances, which distort rates and counts. So
-//! each range uses the samples of one server, and gives that server's own result, unless they all
-//! missed different scrapes. The other servers are decoded only near the gaps of the first.
+//! ```text
+//! second     30  42  60  72  90  102  120  132  150  162
+//! a          1       -       3        4         5
+//! b              1       2       3         -         5
+//! 20..110        1       2       3                        b misses nothing
+//! 80..170                    3        4         5         a misses nothing
+//! 50..140                2   3        4                   b fills the gap of a
+//! ```
+//!
+//! Distances are uneven where the server changes, and `rate` would then stop short of the edges of
+//! its range. So the engine is told at which edges the series goes on.
 
-use std::cell::LazyCell;
-use std::collections::BTreeSet;
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use journal::planted;
 use query::queryable::{Ranges, Substitute};
 use query::{Aggregate, Columns};
 
-use super::gaps::{ScrapeGaps, nearest_server_for, server_for, usual_interval_ms};
-use super::{DEFAULT_INTERVAL_MS, LOOKBACK_MS, ServerCursor};
-use crate::read::context::{QuerySlot, ReadError};
-use crate::read::decode::samples::{Replica, SampleSpec, follow_replicas, read_each, read_wanted};
+use super::on_time::{Steps, add, is_seen, keep_with_samples, open_steps, seen_by};
+use super::stitch::{Appender, Gap, RECENT_MS, stitch};
+use super::{
+    DISTANCES, MARGIN_MS, ServerChunks, ServerCopy, ServerCursor, decode_each, gap_ms, median_ms,
+};
+use crate::read::context::{QuerySlot, ReadError, TimeRange};
+use crate::read::decode::samples::{SampleSpec, has_marker, read_wanted};
 
-/// With fewer samples, the median distance may be a gap.
-const SAMPLES_MIN: usize = 4;
+/// This many distances show whether a series is regular.
+const CHECKED_DISTANCES: usize = 8;
 
-/// Ranges of step indexes, sorted and disjoint.
-type Steps = Vec<Range<usize>>;
-
-/// Fills `columns` from the first server, and returns substitutes for steps that need other ones.
+/// Fills `columns` from the first server, and returns substitutes for the steps that need other
+/// samples. `elects` says that the samples without a replica label may come from several servers.
 pub(crate) fn read_by_range(
-    mut servers: Vec<Replica<'_>>,
+    servers: &[ServerChunks<'_>],
+    elects: bool,
     wanted: &SampleSpec,
     ranges: &Ranges,
     slot: &QuerySlot,
     columns: &mut Columns,
 ) -> Result<Vec<Substitute>, ReadError> {
-    if planted!("ranges-mix-servers") {
-        return follow_replicas(&servers, wanted, slot, columns).map(|()| Vec::new());
-    }
-    read_wanted(servers[0].raw.iter().copied(), wanted, slot, columns)?;
-    let own_ms = usual_interval_ms(&columns.timestamps);
-    let known_ms = own_ms.filter(|ms| columns.len() >= SAMPLES_MIN && *ms < LOOKBACK_MS);
-    let first = known_ms.map(|interval_ms| ScrapeGaps::of(columns, interval_ms));
-    let open = open_steps(first.as_ref(), &servers[1..], ranges);
+    let mut wanted = *wanted;
+    wanted.times.start_ms = wanted.times.start_ms.saturating_sub(MARGIN_MS);
+    read_wanted(servers[0].raw.iter().copied(), &wanted, slot, columns)?;
+    let first = ServerCopy { server: servers[0].server, samples: std::mem::take(columns) };
+    let mut open = open_steps(&first, ranges, true);
+    keep_with_samples(&mut open, servers, ranges);
+    let near = seen_by(&first, &open, ranges);
+    *columns = first.samples;
     if open.is_empty() {
         return Ok(Vec::new());
     }
-    keep_chunks_for(&open, ranges, &mut servers);
-    let others = read_each(&servers[1..], wanted, slot)?;
-    let intervals_ms = others.iter().filter_map(|it| usual_interval_ms(&it.timestamps));
-    let interval_ms = known_ms.or(intervals_ms.chain(own_ms).min()).unwrap_or(DEFAULT_INTERVAL_MS);
-    let mut gaps = vec![first.unwrap_or_else(|| ScrapeGaps::of(columns, interval_ms))];
-    gaps.extend(others.iter().map(|other| ScrapeGaps::of(other, interval_ms)));
-
-    let resets_ms = LazyCell::new(|| reset_times_ms(others.iter().chain([&*columns])));
-    let mut chosen = vec![Steps::new(); servers.len()];
-    let mut joined = Substitute::default();
+    let mut copies = vec![near];
+    decode_each(&servers[1..], |it| is_seen(it, &open, ranges), &wanted, slot, &mut copies)?;
+    let is_counter = wanted.aggregate == Aggregate::Counter;
+    let surveys = Vec::from_iter(copies.iter().map(|copy| Survey::of(copy, is_counter)));
+    let mut chosen: BTreeMap<Choice, Steps> = BTreeMap::new();
     for step in open.into_iter().flatten() {
         slot.check()?;
-        let range_ms = ranges.at(step);
-        let server = server_for(&gaps, &range_ms).or_else(|| {
-            if wanted.aggregate != Aggregate::Counter {
-                return nearest_server_for(&gaps, &range_ms);
-            }
-            // Without a reset, the rate of a counter depends only on the ends of the range.
-            let server = gaps.iter().position(|own| own.spares_ends_of(&range_ms));
-            server.filter(|_| resets_ms.range(range_ms.clone()).next().is_none())
-        });
-        add(server.map_or(&mut joined.steps, |server| &mut chosen[server]), step..step + 1);
-    }
-    drop(resets_ms);
-    if !joined.steps.is_empty() {
-        keep_chunks_for(&joined.steps, ranges, &mut servers);
-        follow_replicas(&servers, wanted, slot, &mut joined.columns)?;
-        if wanted.aggregate == Aggregate::Counter {
-            joined.columns = without_close_samples(&joined.columns, interval_ms);
+        let (start_ms, end_ms) = ranges.at(step).into_inner();
+        let mut choice = choose(&surveys, TimeRange { start_ms, end_ms }, is_counter, elects);
+        choice.continues = choice.continues.map(|it| it && ranges.interpolates);
+        if choice != Choice::alone(0) {
+            add(chosen.entry(choice).or_default(), step..step + 1);
         }
     }
-    let alone = chosen.into_iter().skip(1).zip(others).map(|(steps, columns)| {
+    let mut substitutes = Vec::new();
+    let mut held = 0;
+    for (choice, mut steps) in chosen {
+        while !steps.is_empty() {
+            slot.check()?;
+            let substitute = choice.take(&mut steps, &copies, wanted.aggregate, ranges);
+            held += substitute.columns.samples();
+            slot.hold_decoded(held)?;
+            substitutes.push(substitute);
+        }
+    }
+    Ok(substitutes)
+}
+
+/// The copy that a range takes, unless it needs several.
+pub(super) fn only_copy_for(copies: &[ServerCopy], range: TimeRange) -> Option<usize> {
+    let surveys = Vec::from_iter(copies.iter().map(|copy| Survey::of(copy, false)));
+    match choose(&surveys, range, false, false).source {
+        Source::Copy(copy) => Some(copy),
+        Source::Stitched { .. } => None,
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Source {
+    Copy(usize),
+    Stitched { slow_ms: Option<i64> },
+}
+
+/// The samples of one range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Choice {
+    source: Source,
+    /// See [`Substitute::continues`].
+    continues: [bool; 2],
+}
+
+impl Choice {
+    fn alone(copy: usize) -> Choice {
+        Choice { source: Source::Copy(copy), continues: [false; 2] }
+    }
+
+    /// A substitute for as many of the first steps as can share one.
+    fn take(
+        self,
+        steps: &mut Steps,
+        copies: &[ServerCopy],
+        aggregate: Aggregate,
+        ranges: &Ranges,
+    ) -> Substitute {
         let mut substitute = Substitute::default();
-        substitute.steps = steps;
-        substitute.columns = columns;
-        substitute
-    });
-    Ok(alone.chain([joined]).filter(|substitute| !substitute.steps.is_empty()).collect())
-}
-
-/// The steps at which the other servers may have a scrape that the first one has missed.
-fn open_steps(first: Option<&ScrapeGaps>, others: &[Replica<'_>], ranges: &Ranges) -> Steps {
-    let chunks = others.iter().flat_map(|other| &other.raw);
-    let start_ms = chunks.clone().map(|chunk| chunk.min_ms).min().unwrap_or(i64::MAX);
-    let end_ms = chunks.map(|chunk| chunk.max_ms).max().unwrap_or(i64::MIN);
-    let theirs = ranges.steps_over(start_ms..=end_ms);
-    let always = first.is_none().then_some(i64::MIN..=i64::MAX);
-    let mut open = Steps::new();
-    for missed_ms in first.into_iter().flat_map(ScrapeGaps::missed_ms).chain(always) {
-        let own = ranges.steps_over(missed_ms);
-        add(&mut open, own.start.max(theirs.start)..own.end.min(theirs.end));
-    }
-    open
-}
-
-/// Drops a counter's last sample before each switch of server, except at a reset. The short
-/// distance after that sample would keep `rate` from extrapolating to the ends of its range.
-fn without_close_samples(samples: &Columns, interval_ms: i64) -> Columns {
-    let mut kept = Columns::default();
-    let mut from = 0;
-    for (at, [before_ms, time_ms, after_ms]) in (1..).zip(samples.timestamps.array_windows()) {
-        let usual_ms = time_ms.abs_diff(*before_ms).min(interval_ms.unsigned_abs());
-        if after_ms.abs_diff(*time_ms) < usual_ms - usual_ms / 10
-            && at > from
-            && (at - 1..=at + 1).map(|at| ServerCursor { samples, at }.number()).is_sorted()
-        {
-            kept.append(samples, from..at);
-            from = at + 1;
+        substitute.continues = self.continues;
+        let start_ms = *ranges.at(steps[0].start).start();
+        let mut end = steps[steps.len() - 1].end;
+        let slow_ms = match self.source {
+            Source::Stitched { slow_ms } => slow_ms,
+            Source::Copy(copy) => {
+                let own = &copies[copy];
+                substitute
+                    .columns
+                    .append(&own.samples, own.within(start_ms, *ranges.at(end - 1).end()));
+                substitute.steps = std::mem::take(steps);
+                return substitute;
+            }
+        };
+        // A later step would see too little of the time before its range to stitch in the same way.
+        if slow_ms.is_some_and(|ms| ms + ms / 10 > MARGIN_MS) {
+            end = steps[0].start + 1;
         }
-    }
-    kept.append(samples, from..samples.len());
-    kept
-}
-
-fn reset_times_ms<'c>(servers: impl Iterator<Item = &'c Columns>) -> BTreeSet<i64> {
-    let mut times_ms = BTreeSet::new();
-    for samples in servers {
-        let mut before = f64::NEG_INFINITY;
-        for value in
-            (0..samples.len()).map(|at| ServerCursor { samples, at }).filter(|it| !it.is_stale())
-        {
-            if value.number() < std::mem::replace(&mut before, value.number()) {
-                times_ms.extend(value.time_ms());
+        let mut appender = Appender::new(copies, aggregate, &mut substitute.columns);
+        let mut unshifted_ms = start_ms;
+        for pick in stitch(copies, start_ms, *ranges.at(end - 1).end(), slow_ms) {
+            if pick.time_ms(copies) > *ranges.at(end - 1).end() {
+                break;
+            }
+            appender.push(pick);
+            // A range that begins with a shifted counter would depend on the query's start.
+            match appender.is_shifted() {
+                true => end = end.min(ranges.steps_over(i64::MIN..=unshifted_ms).end),
+                false => unshifted_ms = pick.time_ms(copies),
             }
         }
-    }
-    times_ms
-}
-
-fn add(all: &mut Steps, later: Range<usize>) {
-    match all.last_mut() {
-        _ if later.is_empty() => {}
-        Some(last) if last.end >= later.start => last.end = last.end.max(later.end),
-        _ => all.push(later),
-    }
-}
-
-fn keep_chunks_for(steps: &Steps, ranges: &Ranges, servers: &mut [Replica<'_>]) {
-    for server in servers {
-        server.raw.retain(|chunk| {
-            let own = ranges.steps_over(chunk.min_ms..=chunk.max_ms);
-            let next = steps.get(steps.partition_point(|run| run.end <= own.start));
-            !own.is_empty() && next.is_some_and(|run| run.start < own.end)
+        steps.retain_mut(|it| {
+            add(&mut substitute.steps, it.start..it.end.min(end));
+            it.start = it.start.max(end);
+            it.start < it.end
         });
+        substitute
+    }
+}
+
+/// What all steps need to know of one copy.
+struct Survey<'c> {
+    copy: &'c ServerCopy,
+    /// The times of its values.
+    values_ms: Cow<'c, [i64]>,
+    /// The indexes in `values_ms` of the values that may follow a gap.
+    late: Vec<usize>,
+    /// The indexes of those at which a counter falls.
+    falls: Vec<usize>,
+}
+
+impl<'c> Survey<'c> {
+    fn of(copy: &'c ServerCopy, is_counter: bool) -> Survey<'c> {
+        let samples = &copy.samples;
+        let values = (0..samples.len()).filter(|at| copy.is_value(*at));
+        let values_ms = match has_marker(&samples.values) {
+            true => Cow::Owned(values.clone().map(|at| copy.time_ms(at)).collect()),
+            false => Cow::Borrowed(&samples.timestamps[..]),
+        };
+        // A series may be uneven, or its interval may have been longer than at the end of a range.
+        let long = (1..values_ms.len()).filter(|&at| {
+            let from_ms = values_ms[at - 1].saturating_sub(MARGIN_MS);
+            let earlier = values_ms[..at].array_windows().rev().take(CHECKED_DISTANCES);
+            let mut known = earlier.take_while(|[ms, _]| *ms >= from_ms);
+            known.all(|[a, b]| values_ms[at] - values_ms[at - 1] > gap_ms(b - a))
+        });
+        let mut late = Vec::from_iter(long);
+        if values_ms.len() < samples.len() {
+            let markers = (0..samples.len()).filter(|at| !copy.is_value(*at));
+            late.extend(markers.enumerate().map(|(earlier, at)| at - earlier));
+            late.sort_unstable();
+            late.dedup();
+        }
+        let mut before = f64::NEG_INFINITY;
+        let numbers = values.take_while(|_| is_counter).map(|at| ServerCursor { samples, at });
+        let falls = numbers.enumerate().filter_map(|(at, value)| {
+            (value.number() < std::mem::replace(&mut before, value.number())).then_some(at)
+        });
+        Survey { copy, falls: falls.collect(), values_ms, late }
+    }
+}
+
+/// Those of the sorted `indexes` that are in a range, except for its start.
+fn after_first<'i>(indexes: &'i [usize], range: &Range<usize>) -> &'i [usize] {
+    let until = &indexes[..indexes.partition_point(|at| *at < range.end)];
+    &until[until.partition_point(|at| *at <= range.start)..]
+}
+
+/// What one step sees of a copy.
+struct Seen<'s> {
+    survey: &'s Survey<'s>,
+    number: usize,
+    /// Its samples in the range and the margin before it.
+    samples: Range<usize>,
+    /// The values among them, as indexes of [`Survey::values_ms`].
+    values: Range<usize>,
+    /// The values in the range.
+    own: Range<usize>,
+}
+
+impl<'s> Seen<'s> {
+    fn of(survey: &'s Survey<'s>, number: usize, range: TimeRange) -> Option<Seen<'s>> {
+        let from_ms = range.start_ms.saturating_sub(MARGIN_MS);
+        let end = survey.values_ms.partition_point(|ms| *ms <= range.end_ms);
+        let [values, own] = [from_ms, range.start_ms]
+            .map(|start_ms| survey.values_ms[..end].partition_point(|ms| *ms < start_ms)..end);
+        let samples = survey.copy.within(from_ms, range.end_ms);
+        (!values.is_empty()).then_some(Seen { survey, number, samples, values, own })
+    }
+
+    fn values_ms(&self) -> &'s [i64] {
+        &self.survey.values_ms[self.values.clone()]
+    }
+
+    fn own_ms(&self) -> &'s [i64] {
+        &self.survey.values_ms[self.own.clone()]
+    }
+
+    fn last_ms(&self) -> i64 {
+        self.survey.values_ms[self.values.end - 1]
+    }
+
+    /// Whether it has values of consecutive scrapes on both sides of the range's start.
+    fn spans_start(&self, interval_ms: i64) -> bool {
+        let around = self.values_ms()[..self.own.start - self.values.start].last();
+        around.zip(self.own_ms().first()).is_some_and(|(a, b)| b - a <= gap_ms(interval_ms))
+    }
+
+    /// Whether its last sample is a value that is less than `age_ms` old.
+    fn goes_on(&self, end_ms: i64, age_ms: i64) -> bool {
+        self.survey.copy.is_value(self.samples.end - 1) && end_ms - self.last_ms() < age_ms
+    }
+
+    /// The scrapes that it has missed before its first value and after its last one, within `span`.
+    fn edge_gaps(&self, span: TimeRange, interval_ms: i64) -> impl Iterator<Item = Gap> {
+        let first_ms = self.own_ms().first().filter(|_| !self.spans_start(interval_ms));
+        let before = first_ms.map(|ms| Gap { first_ms: span.start_ms, last_ms: ms - interval_ms });
+        let due_ms = self.last_ms().saturating_add(interval_ms).max(span.start_ms);
+        let after = Gap { first_ms: due_ms, last_ms: span.end_ms };
+        before.into_iter().chain([after]).filter(|gap| gap.first_ms <= gap.last_ms)
+    }
+
+    fn inner_gaps(&self, interval_ms: i64) -> impl Iterator<Item = Gap> {
+        let times = &self.survey.values_ms;
+        let each = after_first(&self.survey.late, &self.own).iter();
+        let each = each.map(|at| (times[at - 1], times[*at]));
+        let long = each.filter(move |(a, b)| b - a > gap_ms(interval_ms));
+        long.map(move |(a, b)| Gap::between(a, b, interval_ms))
+    }
+
+    /// Whether it comes at regular distances, apart from one change of the elected server.
+    fn is_regular(&self, interval_ms: i64) -> bool {
+        let distances = self.survey.copy.distances(&self.samples, CHECKED_DISTANCES);
+        distances.filter(|it| (it.ms - interval_ms).abs() > interval_ms / 20).count() <= 1
+    }
+}
+
+fn scrapes_in(gaps: impl Iterator<Item = Gap>, interval_ms: i64) -> i64 {
+    gaps.map(|gap| gap.last_ms.saturating_sub(gap.first_ms) / interval_ms + 1).sum()
+}
+
+fn choose(surveys: &[Survey<'_>], range: TimeRange, is_counter: bool, elects: bool) -> Choice {
+    let each = surveys.iter().enumerate();
+    let seen = Vec::from_iter(each.filter_map(|(number, it)| Seen::of(it, number, range)));
+    let Some(first_having) = seen.iter().find(|it| !it.own.is_empty()) else {
+        return Choice::alone(0);
+    };
+    let distances = seen.iter().flat_map(|it| it.survey.copy.distances(&it.samples, DISTANCES));
+    let interval_ms = seen[0].survey.copy.interval_ms(&seen[0].samples);
+    let Some(interval_ms) = interval_ms.or_else(|| median_ms(distances)) else {
+        return Choice::alone(first_having.number);
+    };
+    let span = span_of(&seen, range, interval_ms);
+    // Without a reset, the rate of a counter depends only on the edges of its range.
+    let rises =
+        is_counter && seen.iter().all(|it| after_first(&it.survey.falls, &it.own).is_empty());
+    let best = seen.iter().min_by_key(|own| {
+        let edges = scrapes_in(own.edge_gaps(span, interval_ms), interval_ms);
+        let all = edges + scrapes_in(own.inner_gaps(interval_ms), interval_ms);
+        // A new counter has a rate once any server has two values.
+        let is_first_value = is_counter && own.values.len() == 1;
+        let count = if all > 0 { own.own.len() } else { 0 };
+        (if rises { edges } else { all }, all, is_first_value, Reverse(count))
+    });
+    let best = best.unwrap_or(first_having);
+    let inner = best.inner_gaps(interval_ms).take_while(|_| !rises);
+    let mut gaps = best.edge_gaps(span, interval_ms).chain(inner).peekable();
+    let is_complete = gaps.peek().is_none();
+    let others = seen.iter().filter(|it| it.number != best.number);
+    let is_stitched = planted!("ranges-mix-servers")
+        || gaps.any(|gap| others.clone().any(|it| gap.is_filled_by(it.values_ms(), interval_ms)));
+    let is_elected =
+        elects && !best.survey.copy.server.is_labeled() && best.is_regular(interval_ms);
+    let age_ms = if is_elected { gap_ms(interval_ms) } else { interval_ms };
+    let continues = [
+        seen.iter().any(|it| it.spans_start(interval_ms)),
+        seen.iter().any(|it| it.goes_on(range.end_ms, age_ms)),
+    ];
+    if is_stitched {
+        // Rounded, so that many steps can share their samples.
+        let slow_ms = (2 * interval_ms > RECENT_MS)
+            .then(|| interval_ms.saturating_add(5_000) / 10_000 * 10_000);
+        return Choice { source: Source::Stitched { slow_ms }, continues };
+    }
+    let mut choice = Choice::alone(best.number);
+    if let [first_ms, .., last_ms] = *best.own_ms()
+        && (is_elected || !is_complete)
+    {
+        // `rate` reaches nearer edges by itself.
+        let mean_ms = (last_ms - first_ms) / (best.own.len() as i64 - 1);
+        let edges_ms = [first_ms - range.start_ms, range.end_ms - last_ms];
+        choice.continues = [0, 1].map(|edge| continues[edge] && edges_ms[edge] > mean_ms);
+    }
+    choice
+}
+
+/// The part of a range in which any server has the series.
+fn span_of(seen: &[Seen<'_>], range: TimeRange, interval_ms: i64) -> TimeRange {
+    let first_ms = seen.iter().map(|it| it.values_ms()[0]).min().unwrap_or(range.start_ms);
+    let last_ms = seen.iter().map(Seen::last_ms).max().unwrap_or(range.end_ms);
+    let goes_on = seen.iter().any(|it| it.goes_on(range.end_ms, interval_ms.saturating_mul(2)));
+    TimeRange {
+        start_ms: first_ms.max(range.start_ms),
+        end_ms: if goes_on { range.end_ms } else { last_ms },
     }
 }

@@ -70,17 +70,6 @@ fn a_stale_marker_does_not_show_that_a_sender_goes_on() {
 }
 
 #[test]
-fn a_series_that_awaits_the_other_server_of_its_pair_is_due() {
-    for (marker_ms, expected) in [(45_000, None), (60_000, Some(45_000)), (105_000, Some(45_000))] {
-        let mut columns = Columns::default();
-        [0, 15_000, 30_000].into_iter().for_each(|time_ms| columns.push(time_ms, 1.0));
-        columns.push(marker_ms, f64::from_bits(proto::STALE_NAN_BITS));
-        drop_presumed_end(&mut columns);
-        assert_eq!(due_ms(&columns), expected);
-    }
-}
-
-#[test]
 fn the_only_sample_in_sight_is_a_return_unless_it_is_old() {
     let names = Interner::default();
     let watched = DueTimes::from([(hash_of([].into_iter()), 0)]).into();

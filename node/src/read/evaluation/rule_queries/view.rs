@@ -139,6 +139,16 @@ impl SeriesBatch for Subset {
         self.batch.read_ranges(self.indexes[index], ranges, aggregate, columns)
     }
 
+    fn read_latest(
+        &self,
+        index: usize,
+        ranges: &Ranges,
+        aggregate: Aggregate,
+        columns: &mut Columns,
+    ) -> Result<Vec<Substitute>, SourceError> {
+        self.batch.read_latest(self.indexes[index], ranges, aggregate, columns)
+    }
+
     fn bytes(&self) -> usize {
         self.batch.bytes()
     }

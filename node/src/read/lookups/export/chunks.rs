@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use query::{Aggregate, Columns};
+use storage::chunk::two_senders::is_false_reset;
 use storage::chunk::{
     Aggregates, ChunkWriter, ENCODING_AGGREGATES, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM,
     Value,
@@ -11,7 +12,7 @@ use storage::series::ENCODING_XOR;
 use storage::{Chunk, ChunkView};
 
 use super::{Export, ExportedSeries, level};
-use crate::read::context::{Notice, ReadError, TimeRange};
+use crate::read::context::{Notice, ReadError, ReaderKind, TimeRange};
 use crate::read::decode::samples::{Replica, SampleSpec, read_copies};
 
 /// The encodings that all readers know.
@@ -33,12 +34,15 @@ impl ExportedSeries<'_> {
     /// becomes raw chunks with one sample for each window.
     pub fn chunks(self, form: ChunkForm<'_>) -> Result<Vec<Chunk>, ReadError> {
         let Export { wanted, coarser_notice, slot, .. } = self.export;
-        let replicas = self.export.merged.replicas(self.entry.index);
+        let mut replicas = self.export.merged.replicas(self.entry.index);
+        let TimeRange { start_ms, end_ms } = wanted.times;
+        replicas.iter_mut().for_each(|it| it.raw.retain(|chunk| chunk.overlaps(start_ms, end_ms)));
         if let ([only], false) = (replicas.as_slice(), self.entry.is_delta)
-            && !self.export.merged.is_changing(self.entry.index)
+            && !self.export.merged.is_of_pair(self.entry.index)
             && !self.needs_leveling(only)?
             && let Some(chunks) = self.chunks_of(only, form)?
         {
+            self.find_second_sender(only)?;
             if chunks.iter().any(has_downsampled_histograms) {
                 self.find_notices()?;
             }
@@ -70,6 +74,24 @@ impl ExportedSeries<'_> {
             read_copies(replica.raw.iter().copied(), wanted.times, slot, &mut samples)?;
         }
         Ok(level(&mut samples.values))
+    }
+
+    /// Two senders with identical labels make a counter fall. Our queries correct that, but the
+    /// receiver of an export will not.
+    fn find_second_sender(self, replica: &Replica<'_>) -> Result<(), ReadError> {
+        let Export { wanted, reader, slot, .. } = self.export;
+        if *reader != ReaderKind::Export || !self.is_named_counter() {
+            return Ok(());
+        }
+        let mut samples = Columns::default();
+        read_copies(replica.raw.iter().copied(), wanted.times, slot, &mut samples)?;
+        let mut steps = (1..).zip(samples.values.array_windows());
+        if steps
+            .any(|(at, [before, value])| is_false_reset(&samples.timestamps, at, *before, *value))
+        {
+            slot.note([Notice::ServersDisagree { series: self.to_text() }]);
+        }
+        Ok(())
     }
 
     /// Only decoding shows the notices of stored chunks. A counter has those of the sum too.

@@ -83,6 +83,32 @@ fn a_restart_of_the_elected_server_does_not_make_its_twin_a_shard() {
 }
 
 #[test]
+fn an_elected_server_that_has_lost_its_targets_is_noticed_but_a_restart_is_not() {
+    for (missing, expected) in [([0, 64, 64, 64, 0, 64], None), ([0, 60, 60, 60, 60, 60], Some(5))]
+    {
+        let mut lack = Lack::default();
+        let noticed = (0..).zip(missing).position(|(check, missing)| {
+            let times = AcceptedTime { from_ms: check * 10_000, to_ms: check * 10_000 + 9_999 };
+            lack.has_lasted(Tally { checked: 64, missing, foreign: 0 }, times)
+        });
+        assert_eq!(noticed, expected);
+    }
+}
+
+#[test]
+fn a_series_that_was_stored_with_its_label_needs_the_marker_of_the_standby() {
+    let value = LastSample::new(100_000, Some(15_000));
+    let mut marker = value;
+    marker.is_marker = true;
+    assert!(needs_own_marker(115_000, Some(value)));
+    for (marker_ms, last) in
+        [(115_000, None), (115_000, Some(marker)), (90_000, Some(value)), (500_000, Some(value))]
+    {
+        assert!(!needs_own_marker(marker_ms, last), "{marker_ms} {last:?}");
+    }
+}
+
+#[test]
 fn a_marker_of_the_standby_ends_only_a_series_that_the_elected_server_has_dropped() {
     let value = LastSample::new(100_000, Some(15_000));
     let mut marker = value;

@@ -6,8 +6,7 @@ use proptest::sample::select;
 use proto::STALE_NAN_BITS;
 
 use super::*;
-use crate::read::decode::ha_pairs::ends::Copies;
-use crate::read::decode::samples::{read_each, read_replicas};
+use crate::read::decode::samples::read_replicas;
 use crate::read::decode::shortcuts::without_runs;
 
 /// Calm scrapes, and between them late ones, failed ones, outages and resets.
@@ -92,28 +91,5 @@ proptest! {
             };
             prop_assert!(read() == without_runs(read), "{aggregate:?} {reading:?}");
         }
-    }
-
-    #[test]
-    fn runs_change_no_end_of_a_series(family in vec([scrapes(), scrapes()], 2)) {
-        let times = TimeRange { start_ms: -HOUR_MS, end_ms: i64::MAX };
-        let wanted = SampleSpec { times, aggregate: Aggregate::Average, resolution_max_ms: 0 };
-        let series = Vec::from_iter(family.iter().map(|servers| {
-            let copies = servers.each_ref().map(|samples| [copy(samples, 0)]);
-            let replicas = copies.each_ref().map(|copies| replica_of(copies));
-            read_each(&replicas, &wanted, &QuerySlot::default()).unwrap()
-        }));
-        let [own, sibling] = [0, 1].map(|at| {
-            Copies { samples: &series[at], servers: &[1, 2], start_ms: times.start_ms }
-        });
-        let judge = || {
-            let mut disputes = Vec::new();
-            let mut family = own.survey(|it| {
-                disputes.push((it.from_ms, it.until_ms, it.is_open, it.markers_ms));
-            });
-            family.add(sibling.survey(|_| ()));
-            (format!("{family:?}"), disputes, own.ends(&family, i64::MAX))
-        };
-        prop_assert_eq!(judge(), without_runs(judge));
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proptest::prelude::*;
-use proto::{FloatHistogram, STALE_NAN_BITS};
+use proto::FloatHistogram;
 
 use super::*;
 
@@ -16,10 +16,6 @@ fn scraped(start_s: i64, end_s: i64) -> Samples {
 
 fn every(interval_s: usize, start_s: i64, end_s: i64, value: impl Fn(i64) -> f64) -> Samples {
     (start_s..=end_s).step_by(interval_s).map(|time| (time, value(time))).collect()
-}
-
-fn stale(time_s: i64) -> (i64, f64) {
-    (time_s, f64::from_bits(STALE_NAN_BITS))
 }
 
 fn columns(samples: &[(i64, f64)]) -> Columns {
@@ -35,11 +31,7 @@ fn wanted(aggregate: Aggregate, end_s: i64) -> SampleSpec {
 
 fn read(first: &[(i64, f64)], second: &[(i64, f64)], wanted: SampleSpec) -> Samples {
     let mut found = Columns::default();
-    let samples = &[columns(first), columns(second)];
-    let copies = ends::Copies { samples, servers: &[], start_ms: wanted.times.start_ms };
-    let ends_ms = copies.ends(&ends::PairFamily::default(), i64::MIN);
-    let [first, second] = samples.each_ref().map(|copy| with_ends(copy, &ends_ms, wanted.times));
-    follow_one(&first, &second, &wanted, &mut found);
+    follow_one(&columns(first), &columns(second), &wanted, &mut found);
     found.timestamps.iter().map(|time| time / 1000).zip(found.values).collect()
 }
 
@@ -77,28 +69,6 @@ fn one_server_is_followed_until_it_has_a_gap() {
 }
 
 #[test]
-fn reads_that_slide_over_a_pair_stay_with_one_server() {
-    for (interval_s, offset_s) in [(30, 15), (15, -4), (60, 59), (120, 60)] {
-        // The first server ends at 1200 s, and the value names the server.
-        let a = every(interval_s, 0, 1_200, |_| 1.0);
-        let b = every(interval_s, offset_s, 2_000, |_| 2.0);
-        let latest = (400..2_000).map(|end_s| {
-            let times = TimeRange { start_ms: (end_s - 300) * 1000 + 1, end_ms: end_s * 1000 };
-            let [a, b] = [&a, &b].map(|all| {
-                Vec::from_iter(
-                    all.iter().copied().filter(|(s, _)| (end_s - 299..=end_s).contains(s)),
-                )
-            });
-            let found = read(&a, &b, SampleSpec { times, ..wanted(Aggregate::Average, end_s) });
-            found.last().unwrap().1
-        });
-        let mut servers = Vec::from_iter(latest);
-        servers.dedup();
-        assert_eq!(servers, [1.0, 2.0], "every {interval_s} s");
-    }
-}
-
-#[test]
 fn a_gap_is_no_scrape_interval() {
     // The range begins with the last sample before the first server's gap.
     let a = [scraped(0, 0), scraped(7_200, 7_260)].concat();
@@ -107,27 +77,6 @@ fn a_gap_is_no_scrape_interval() {
     let a = [scraped(0, 60), scraped(7_200, 7_260)].concat();
     let b = [scraped(4, 64), scraped(7_204, 9_004)].concat();
     assert_eq!(followed(&a, &b), [times(&a), times(&scraped(7_264, 9_004))].concat());
-}
-
-#[test]
-fn a_series_ends_when_both_servers_say_so() {
-    let a = [scraped(0, 60), vec![stale(75)]].concat();
-    let b = [scraped(4, 124), vec![stale(139)]].concat();
-    assert_eq!(followed(&a, &b), [0, 15, 30, 45, 60, 64, 79, 94, 109, 124, 139]);
-    let b = [scraped(4, 64), vec![stale(79)]].concat();
-    assert_eq!(followed(&a, &b), [0, 15, 30, 45, 60, 75]);
-    let back = [b, scraped(94, 109)].concat();
-    assert_eq!(followed(&a, &back), [0, 15, 30, 45, 60, 75, 94, 109]);
-}
-
-#[test]
-fn a_target_that_one_server_still_sees_is_up() {
-    // The latest that there is of both: the second one scrapes again in a moment.
-    let now = wanted(Aggregate::Average, 78);
-    assert_eq!(times(&read(&[stale(75)], &[(68, 1.0)], now)), [68]);
-    let a = [scraped(0, 60), vec![stale(75)]].concat();
-    assert_eq!(times(&read(&a, &scraped(4, 64), now)), [0, 15, 30, 45, 60]);
-    assert_eq!(followed(&a, &scraped(4, 64)).last(), Some(&94), "it has stopped");
 }
 
 #[test]

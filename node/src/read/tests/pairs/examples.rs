@@ -1,0 +1,324 @@
+//! Single cases. Servers scrape every 30 seconds.
+
+use proto::{Labels, SeriesId, TenantName};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use storage::chunk::{ChunkWriter, Value};
+use storage::packed::SeriesPacker;
+
+use super::world::{counter, info, scrape};
+use super::*;
+use crate::read::decode::downsampled::tests::downsampled;
+
+/// Adds the scrapes of a server, separated by spaces. Each character is a series that it finds,
+/// `!` is a failure, and at `-` the server is down. A value is the second of its scrape.
+fn add(stored: &mut Stored, server: &'static str, first_s: i64, scrapes: &str, site: &str) {
+    let mut previous = BTreeSet::new();
+    for (time_s, found) in (first_s..).step_by(30).zip(scrapes.split_whitespace()) {
+        if found == "-" {
+            previous.clear();
+            continue;
+        }
+        let page = found.chars().filter(|it| *it != '!').map(|version| {
+            let mut name = info("", &version.to_string());
+            name.push(("site", site.to_owned()));
+            (name, time_s as f64)
+        });
+        scrape(stored, server, time_s * 1000, page.collect(), &mut previous);
+    }
+}
+
+/// `a` scrapes from second 0 on, and `b` 12 seconds later.
+fn pair(a: &str, b: &str) -> PairNode {
+    let mut stored = Stored::new();
+    add(&mut stored, "a", 0, a, "");
+    add(&mut stored, "b", 12, b, "");
+    PairNode::with(&stored, false)
+}
+
+/// The series just after each scrape, from second 30 on.
+fn shown(node: &PairNode, count: i64) -> String {
+    let found = node.graph("info", 30_000, 15_000 * (count + 1), 15_000);
+    let each = (2..count + 2).map(|step| {
+        let names = found.get(&(step * 15_000)).into_iter().flat_map(|it| it.keys());
+        format!("{:-<1}", String::from_iter(names.map(String::as_str)))
+    });
+    Vec::from_iter(each).join(" ")
+}
+
+#[test]
+fn a_step_shows_the_series_of_the_first_steady_server() {
+    for (a, b, expected) in [
+        ("1 1 2 2 2", "1 1 2 2 2", "1 1 2 2 2 2 2 2"),
+        // The worked examples of points 2 and 3.
+        ("1 1 2 2 2", "1 2x 2x 2x 2x", "1 1 2 2 2 2x 2x 2x"),
+        ("1 1 - - 2", "1 1 2 2 2", "1 1 1 1 2 2 2 2"),
+        ("1 1 ! 1 1", "1 1 1 1 1", "1 1 1 1 1 1 1 1"),
+        ("1 1 ! 2 2", "1 1 2 2 2", "1 1 1 2 2 2 2 2"),
+        ("1 1 2 1 1", "1 1 1 1 1", "1 1 2 2 1 1 1 1"),
+        ("1 1 1 1 1", "1 1 2 1 1", "1 1 1 1 1 1 1 1"),
+        ("1 1 2 3 3", "1 1 3 3 3", "1 1 2 2 3 3 3 3"),
+        ("1 1 ! ! 1", "1 1 ! ! 1", "1 1 1 - - - 1 1"),
+        // The other server gets a minute beyond its interval.
+        ("1 1 ! ! !", "1 1", "1 1 1 1 1 1 1 -"),
+        // An input of a recording rule fails, and nothing replaces its series.
+        ("12 12 1 12 12", "12 12 12 12 12", "12 12 12 12 12 12 12 12"),
+        // Shards.
+        ("1 1 1 1 1", "2 2 23 23 23", "1 12 12 123 123 123 123 123"),
+    ] {
+        assert_eq!(shown(&pair(a, b), 8), expected, "{a} and {b}");
+    }
+}
+
+#[test]
+fn the_value_comes_from_the_first_server_until_it_fails_and_once_it_is_steady_again() {
+    let found = pair("1 1 1 ! 1 1", "1 1 1 1 1 1").graph("info", 60_000, 150_000, 15_000);
+    let seconds = Vec::from_iter(found.values().map(|it| it["1"]));
+    assert_eq!(seconds, [60.0, 60.0, 72.0, 102.0, 102.0, 132.0, 150.0]);
+}
+
+#[test]
+fn one_failed_scrape_hides_nothing_although_other_sites_have_targets_of_the_same_name() {
+    let healthy = "123 ".repeat(12);
+    let failing = ["123 ".repeat(7), "123 ".repeat(4)].join("! ");
+    let offsets_s = [[0, 0, 0], [0, 1, 2], [3, 0, 29], [0, 5, 25], [0, 15, 16], [20, 3, 0]];
+    for (offsets_s, second_s) in
+        offsets_s.into_iter().flat_map(|it| [0, 4, 15, 28].map(|s| (it, s)))
+    {
+        for (weak, sites) in [("a", 2), ("b", 2), ("a", 3), ("b", 3)] {
+            let mut stored = Stored::new();
+            for (site, first_s) in ["x", "y", "z"].into_iter().zip(offsets_s).take(sites) {
+                for (server, first_s) in [("a", first_s), ("b", (first_s + second_s) % 30)] {
+                    let scrapes = if (site, server) == ("x", weak) { &failing } else { &healthy };
+                    add(&mut stored, server, first_s, scrapes, site);
+                }
+            }
+            let found = PairNode::with(&stored, false).graph("count(info)", 90_000, 330_000, 1_000);
+            let odd = found.iter().find(|(_, count)| count[""] != 3.0 * sites as f64);
+            assert_eq!((found.len(), odd), (241, None), "{offsets_s:?} {second_s} {weak}");
+        }
+    }
+}
+
+#[test]
+fn a_correction_without_a_replica_label_is_not_hidden_by_the_scrapes_of_a_pair() {
+    let mut stored = Stored::new();
+    add(&mut stored, "a", 0, &"1 ".repeat(20), "");
+    add(&mut stored, "b", 12, &"1 ".repeat(20), "");
+    stored.insert((info("", "2"), ""), vec![(100_000, 1.0), (340_000, 1.0)]);
+    let found = PairNode::with(&stored, false).graph("count(info)", 100_000, 590_000, 5_000);
+    assert!(found.values().all(|count| count[""] == 2.0), "{found:?}");
+}
+
+#[test]
+fn a_short_fill_of_the_standby_stays_hidden_wherever_its_stale_marker_went() {
+    let stale = f64::from_bits(proto::STALE_NAN_BITS);
+    for marker in [None, Some(""), Some("b")] {
+        let mut stored = Stored::new();
+        add(&mut stored, "", 0, "1 1 12 12 12", "");
+        stored.insert((info("", "p"), "b"), vec![(42_000, 1.0)]);
+        marker
+            .into_iter()
+            .for_each(|it| stored.entry((info("", "p"), it)).or_default().push((72_000, stale)));
+        assert_eq!(shown(&PairNode::with(&stored, true), 6), "1 1 12 12 12 12", "{marker:?}");
+    }
+}
+
+#[test]
+fn a_shard_that_is_named_shows_its_new_series_at_once() {
+    let mut stored = Stored::new();
+    add(&mut stored, "k8s-0", 0, "12 12 2 2 2", "");
+    add(&mut stored, "k8s-shard-1-0", 12, "- 1 1 13 13", "");
+    assert_eq!(shown(&PairNode::with(&stored, false), 8), "12 12 12 12 12 123 123 123");
+}
+
+/// A counter that rises by 10 a second, at these seconds.
+fn counted(seconds: impl Iterator<Item = i64>) -> Vec<(i64, f64)> {
+    seconds.map(|s| (s * 1000, 1e6 + s as f64 * 10.0)).collect()
+}
+
+#[test]
+fn a_range_takes_the_server_that_misses_least() {
+    let mut stored = Stored::new();
+    stored.insert((counter(), "a"), counted((-300..=150).step_by(30).filter(|s| *s != 60)));
+    stored.insert((counter(), "b"), counted((-288..=162).step_by(30).filter(|s| *s != 132)));
+    let node = PairNode::with(&stored, false);
+    for (end_s, expected) in [(110, [42, 72, 102]), (170, [90, 120, 150]), (140, [72, 90, 120])] {
+        let found = node.query("requests_total[90s]", QueryTimes::Instant(end_s * 1000));
+        assert_eq!(Vec::from_iter(found.into_keys()), expected.map(|s| s * 1000));
+    }
+}
+
+#[test]
+fn a_change_of_the_scrape_interval_doubles_no_sample() {
+    let mut stored = Stored::new();
+    for (server, first_s, down_s) in [("a", 0, 3_000..3_100), ("b", 20, 3_300..3_400)] {
+        let seconds = (first_s..3_000).step_by(60).chain((first_s + 3_000..4_000).step_by(15));
+        stored.insert((counter(), server), counted(seconds.filter(|s| !down_s.contains(s))));
+    }
+    let text = "count_over_time(requests_total[1h])";
+    let found = PairNode::with(&stored, false).query(text, QueryTimes::Instant(3_900_000));
+    assert!((102.0..=106.0).contains(&found[&3_900_000][""]), "{found:?}");
+}
+
+#[test]
+fn uneven_timestamps_are_not_counted_twice_although_both_servers_have_gaps() {
+    let mut random = StdRng::seed_from_u64(1);
+    let mut refreshes_s = vec![0];
+    while refreshes_s[refreshes_s.len() - 1] < 9_000 {
+        refreshes_s.push(refreshes_s[refreshes_s.len() - 1] + random.random_range(10..21));
+    }
+    let mut stored = Stored::new();
+    for (server, first_s, down_s) in [("a", 0, 3_000..3_200), ("b", 17, 4_000..4_200)] {
+        let scrapes_s = (first_s..9_000).step_by(30).filter(|s| !down_s.contains(s));
+        let seen_s = scrapes_s.map(|s| refreshes_s[refreshes_s.partition_point(|it| *it <= s) - 1]);
+        stored.insert((counter(), server), counted(seen_s));
+    }
+    let text = "count_over_time(requests_total[1h])";
+    let found = PairNode::with(&stored, false).graph(text, 3_700_000, 8_900_000, 60_000);
+    assert!(found.values().all(|it| (116.0..=124.0).contains(&it[""])), "{found:?}");
+}
+
+#[test]
+fn a_slow_series_among_fast_ones_outlasts_a_restart_of_either_server() {
+    for weak in ["a", "b"] {
+        let mut stored = Stored::new();
+        for (server, first_s) in [("a", 0), ("b", 12)] {
+            let mut scrapes = ["1"; 60];
+            scrapes[30] = if server == weak { "-" } else { "1" };
+            add(&mut stored, server, first_s, &scrapes.join(" "), "");
+            let slow = (first_s..1_800).step_by(300).filter(|s| server != weak || *s / 300 != 3);
+            stored.insert((info("", "2"), server), counted(slow));
+        }
+        let found = PairNode::with(&stored, false).graph("count(info)", 600_000, 1_700_000, 5_000);
+        assert_eq!(found.iter().find(|(_, count)| count[""] != 2.0), None, "{weak}");
+    }
+}
+
+#[test]
+fn rates_are_exact_through_twenty_failovers_only_where_a_tenant_elects() {
+    let mut seconds = vec![0];
+    for failover in 0..20 {
+        for distance_s in [30; 9].into_iter().chain([5 + failover * 30 / 19]) {
+            seconds.push(seconds[seconds.len() - 1] + distance_s);
+        }
+    }
+    let end_ms = seconds[seconds.len() - 1] * 1000;
+    let stored = Stored::from([((counter(), ""), counted(seconds.into_iter()))]);
+    let errors = [true, false].map(|elects| {
+        let node = PairNode::with(&stored, elects);
+        let found = node.graph("rate(requests_total[2m])", 240_000, end_ms, 1_000);
+        found.values().map(|it| (it[""] / 10.0 - 1.0).abs()).fold(0.0, f64::max)
+    });
+    assert!(errors[0] < 1e-9 && errors[1] > 0.2, "{errors:?}");
+}
+
+#[test]
+fn histograms_follow_the_same_rule() {
+    let mut replica = FakeReplica::default();
+    for (server, first_s, down_s) in [("a", 0, 400..500), ("b", 12, 530..600)] {
+        let mut writer = ChunkWriter::default();
+        for (time_ms, count) in counted((first_s..900).step_by(30).filter(|s| !down_s.contains(s)))
+        {
+            let histogram = FloatHistogram { count, zero_count: count, ..Default::default() };
+            writer.push(time_ms, &Value::Histogram(histogram.into()));
+        }
+        replica.add("t", &[("__name__", "h"), ("replica", server)], &[]);
+        replica.series.last_mut().unwrap().chunks = writer.finish();
+    }
+    let node = PairNode::of(replica, false);
+    let rates = node.graph("rate(h[2m])", 200_000, 890_000, 7_000);
+    assert!(
+        rates.len() == 99 && rates.values().all(|it| (it[""] - 10.0).abs() < 1e-6),
+        "{rates:?}"
+    );
+    let ages = node.graph("time() - (histogram_count(h) - 1e6) / 10", 200_000, 890_000, 7_000);
+    assert!(ages.len() == 99 && ages.values().all(|it| it[""] < 65.0), "{ages:?}");
+}
+
+#[test]
+fn an_export_ends_a_series_whose_first_server_has_stopped_before_its_stale_marker() {
+    let node = pair(&"1 ".repeat(12), &("1 ".repeat(11) + "!"));
+    let times = TimeRange { start_ms: 300_000, end_ms: 900_000 };
+    let (exported, _) = node.export("info", times, Aggregate::Average);
+    let times_ms = Vec::from_iter(exported.into_values().flatten().map(|it| (it.0, it.1.is_nan())));
+    assert_eq!(times_ms, [(300_000, false), (330_000, false), (420_001, true)]);
+}
+
+#[test]
+fn an_export_changes_servers_without_a_reset_or_names_the_counter() {
+    let times = TimeRange { start_ms: 0, end_ms: 600_000 };
+    for (offset, warns) in [(-1.0, false), (-500.0, true), (5e6, true)] {
+        let mut stored = Stored::new();
+        stored.insert((counter(), "a"), counted((0..300).step_by(15)));
+        let late = counted((0..600).step_by(15)).into_iter().map(|(ms, it)| (ms + 50, it + offset));
+        stored.insert((counter(), "b"), late.collect());
+        let node = PairNode::with(&stored, false);
+        let (exported, warnings) = node.export("requests_total", times, Aggregate::Average);
+        assert_eq!(warnings.len(), usize::from(warns), "{offset}: {warnings:?}");
+        assert!(
+            warns || exported.values().all(|it| it.is_sorted_by_key(|it| it.1) && it.len() == 40)
+        );
+    }
+}
+
+#[test]
+fn an_export_names_a_counter_of_two_senders_with_identical_labels() {
+    let twice = counted((0..300).step_by(15))
+        .into_iter()
+        .flat_map(|(ms, it)| [(ms, it), (ms + 3, it - 1.0)]);
+    let node = PairNode::with(&Stored::from([((counter(), ""), twice.collect())]), false);
+    let times = TimeRange { start_ms: 0, end_ms: 600_000 };
+    let (_, warnings) = node.export("requests_total", times, Aggregate::Average);
+    assert!(warnings.len() == 1 && warnings[0].contains("requests_total"), "{warnings:?}");
+}
+
+fn downsampled_node(stored: &Stored) -> PairNode {
+    let mut packer = SeriesPacker::default();
+    let tenant = TenantName::new("t").unwrap();
+    for ((name, server), samples) in stored {
+        let labels =
+            name.iter().map(|(name, value)| (*name, &**value)).chain([("replica", *server)]);
+        let labels = Labels::from_pairs(labels).unwrap();
+        // The downsampler ends a chunk at each stale marker.
+        let runs = samples.split(|it| it.1.is_nan()).filter(|run| !run.is_empty());
+        let chunks = Vec::from_iter(runs.map(|run| downsampled(run, 300_000)));
+        packer
+            .add(&tenant, SeriesId(0), labels.as_bytes(), chunks.iter().map(|it| it.view()))
+            .unwrap();
+    }
+    let downsampled = vec![packer.finish_at(300_000)];
+    PairNode::of(FakeReplica { downsampled, ..FakeReplica::default() }, false)
+}
+
+#[test]
+fn downsampled_series_end_where_their_successors_begin() {
+    use Scenario::{FailedScrapes, Healthy, Outage, Restarts};
+    let mut failed = 0;
+    let mut steps = 0;
+    for world in
+        worlds().filter(|it| [Healthy, FailedScrapes, Outage, Restarts].contains(&it.scenario))
+    {
+        let mut sent = world.arrived_all();
+        sent.retain(|(name, _), _| *name != counter());
+        for stored in [world::of_server(&sent, "a"), sent] {
+            let node = downsampled_node(&stored);
+            let found = doubled(&node, GRAPH);
+            assert!(world.scenario != Healthy || found.is_empty(), "{world}: {found:?}");
+            failed += found.len();
+            let always = node.query("count(info{pod='0'})", GRAPH);
+            assert!(world.scenario != Healthy || always.len() >= 228, "{world}: {}", always.len());
+            steps += always.len();
+        }
+    }
+    assert!(failed * 50 < steps, "{failed} of {steps} joins have failed");
+}
+
+#[test]
+fn a_slow_downsampled_series_shows_for_the_whole_lookback() {
+    let stale = f64::from_bits(proto::STALE_NAN_BITS);
+    let samples = vec![(0, 1.0), (3_600_000, 1.0), (3_600_001, stale), (7_200_000, 1.0)];
+    let mut node = downsampled_node(&Stored::from([((info("", "1"), ""), samples)]));
+    node.0.parts.settings.lookback = Duration::from_secs(7_200);
+    assert_eq!(node.graph("info", 0, 10_800_000, 600_000).len(), 19);
+}
