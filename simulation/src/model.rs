@@ -117,14 +117,16 @@ impl Shape {
     /// The right answer to a `question` from [`Shape::question`]. Depends on whether `answer` is
     /// complete and when it arrived, but not on its series.
     pub fn expected(&self, history: &History, question: &Question, answer: &Answer) -> Expected {
-        self.expected_without(None, history, question, answer)
+        self.expected_without(None, false, history, question, answer)
     }
 
     /// The same for a count that deduplicates by a replica label. The model does not know which
-    /// server of an HA pair is followed, so a pair counts once or not at all.
+    /// server of an HA pair is followed, so a pair counts once or not at all. `is_thinned` says
+    /// that the answer has warned of two senders.
     pub(crate) fn expected_without(
         &self,
         replica_label: Option<&str>,
+        is_thinned: bool,
         history: &History,
         question: &Question,
         answer: &Answer,
@@ -153,7 +155,10 @@ impl Shape {
             let allowed = slots.map(|(t, slot)| {
                 (*t, question.allowed(*t, slot, answer.is_complete, answer.ended_ms))
             });
-            let window = Window::new(question, allowed.collect());
+            let mut window = Window::new(question, allowed.collect());
+            if is_thinned {
+                window.allow_thinning();
+            }
             if let Some(bound) = window.bound(self.function) {
                 expected.add(self.row_of(key), self.aggregated(bound), self.aggregation);
             }

@@ -50,6 +50,18 @@ impl Window {
         Window { start_ms: question.from_ms - 1, end_ms: question.to_ms, places }
     }
 
+    /// Lets a rate leave out each sample that is so close to another one that it seems to come from
+    /// a second sender.
+    pub fn allow_thinning(&mut self) {
+        let sure = self.places.iter().filter(|place| !place.may_be_hidden()).map(|place| place.t);
+        let times = Vec::from_iter([self.start_ms].into_iter().chain(sure).chain([self.end_ms]));
+        let longest_ms = times.array_windows().map(|[a, b]| b - a).max().unwrap_or(0);
+        for at in 1..self.places.len() {
+            self.places[at].may_be_absent |=
+                4 * (self.places[at].t - self.places[at - 1].t) <= longest_ms;
+        }
+    }
+
     /// The possible results of a function; `None` if it surely has none.
     pub fn bound(&self, function: Function) -> Option<Bound> {
         match function {

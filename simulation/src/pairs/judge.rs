@@ -7,7 +7,7 @@ use proto::{Labels, STALE_NAN_BITS};
 
 use super::faults::KEPT_MS;
 use super::history::{History, Kind, Probe, Sample};
-use super::reading::{GAP_MS_MAX, Query, STEP_MS, Stored};
+use super::reading::{DOUBLED_AGE_MS_MAX, GAP_MS_MAX, Query, STEP_MS, Stored};
 use super::script::{COUNTER, RATE, SCRAPE_MS, VERSIONS};
 use crate::Violation;
 
@@ -297,18 +297,17 @@ impl Judge<'_> {
     }
 }
 
-/// Between copies with and without a replica label, a query waits two intervals before it changes.
 fn is_right(query: Query, value: Option<f64>, is_doubled: bool) -> bool {
-    let age_s_max = if is_doubled { 2 * SCRAPE_MS + STEP_MS } else { GAP_MS_MAX } as f64 / 1000.0;
+    let age_s_max = if is_doubled { DOUBLED_AGE_MS_MAX } else { GAP_MS_MAX } as f64 / 1000.0;
     match query {
-        // Their rules have the shorter limit.
+        // Their rules have the shorter limit, so the two late ones take their place.
         Query::Scraped | Query::Missed if is_doubled => true,
-        Query::Count | Query::Scraped => value == Some(1.0),
+        Query::Count | Query::Scraped | Query::ScrapedLate => value == Some(1.0),
         Query::Age | Query::RecordedAge => value.is_some_and(|age| age <= age_s_max),
         // Two samples are at least 5 s apart, and their values may be 200 ms late.
         Query::Rate | Query::RecordedRate => value.is_some_and(|it| (it / RATE - 1.0).abs() < 0.05),
         // One server's marker may follow the other one's last value by two intervals.
         Query::VersionAge => value.is_none_or(|age| age <= (2 * SCRAPE_MS / 1000) as f64),
-        Query::Missed => value.is_none(),
+        Query::Missed | Query::MissedLate => value.is_none(),
     }
 }

@@ -29,11 +29,13 @@ const LIMIT: Duration = Duration::from_secs(10);
 pub const STEP_MS: i64 = 2_000;
 /// Samples of a series are at most so far apart.
 pub const GAP_MS_MAX: i64 = SCRAPE_MS * 3 / 2;
+/// Between copies with and without a replica label, a query waits two intervals before it changes.
+pub const DOUBLED_AGE_MS_MAX: i64 = 2 * SCRAPE_MS + STEP_MS;
 
 /// The recording rules are in a group with alerts, so they wait only briefly.
 pub fn rules() -> String {
     let [age, rate] = [Query::Age, Query::Rate].map(Query::text);
-    let age_max = GAP_MS_MAX as f64 / 1000.0;
+    let [age_max, doubled_max] = [GAP_MS_MAX, DOUBLED_AGE_MS_MAX].map(|ms| ms as f64 / 1000.0);
     format!(
         "groups:
 - name: pairs
@@ -43,6 +45,8 @@ pub fn rules() -> String {
   - {{record: rate, expr: '{rate}'}}
   - {{alert: Scraped, expr: 'age <= {age_max}'}}
   - {{alert: Missed, expr: '{age} > {age_max}'}}
+  - {{alert: ScrapedLate, expr: 'age <= {doubled_max}'}}
+  - {{alert: MissedLate, expr: '{age} > {doubled_max}'}}
 "
     )
 }
@@ -60,10 +64,13 @@ pub enum Query {
     RecordedRate,
     Scraped,
     Missed,
+    /// The same two with the limit for a pair that is stored twice.
+    ScrapedLate,
+    MissedLate,
 }
 
 impl Query {
-    pub const ALL: [Query; 8] = [
+    pub const ALL: [Query; 10] = [
         Query::Count,
         Query::Age,
         Query::Rate,
@@ -72,6 +79,8 @@ impl Query {
         Query::RecordedRate,
         Query::Scraped,
         Query::Missed,
+        Query::ScrapedLate,
+        Query::MissedLate,
     ];
 
     fn text(self) -> String {
@@ -86,6 +95,8 @@ impl Query {
             Query::RecordedRate => "last_over_time(rate[10s])".to_owned(),
             Query::Scraped => "ALERTS{alertname='Scraped', alertstate='firing'}".to_owned(),
             Query::Missed => "ALERTS{alertname='Missed'}".to_owned(),
+            Query::ScrapedLate => "ALERTS{alertname='ScrapedLate', alertstate='firing'}".to_owned(),
+            Query::MissedLate => "ALERTS{alertname='MissedLate'}".to_owned(),
         }
     }
 }

@@ -224,17 +224,16 @@ async fn query_model(host: usize, shared: &SharedCell, random: &mut Random) -> O
     let reply = Reply::parse(&body).ok()?;
     // Scattered samples can look like those of two senders. The response then says that its rates
     // are inexact, which is no sign of missing data.
-    if reply.warnings.iter().any(|warning| warning.contains("two senders with identical labels")) {
-        trace.event(format!("{} warns of two senders in {}", question.node, shape.promql()));
-        return Some(reply.warnings.len() == 1);
-    }
+    let is_thinned =
+        reply.warnings.iter().any(|it| it.contains("two senders with identical labels"));
     let ended_ms = true_ms();
-    let is_complete = reply.warnings.is_empty();
+    let is_complete = reply.warnings.len() == usize::from(is_thinned);
     let answer = Answer { ended_ms, is_complete, series: Vec::new() };
     let rows = reply.rows();
     trace.event(format!("{} answers {} with {} rows", question.node, shape.promql(), rows.len()));
     let mut shared = shared.borrow_mut();
-    let expected = shape.expected_without(replica_label, &shared.history, &question, &answer);
+    let expected =
+        shape.expected_without(replica_label, is_thinned, &shared.history, &question, &answer);
     shared.checked(expected.invariant());
     if expected.is_exact() {
         shared.sometimes("answer of PromQL exact");
