@@ -6,7 +6,7 @@ import re
 import alerts
 import elections
 import values
-from observations import ORACLES, TWIN_ORACLES, Observations
+from observations import HA_TENANTS, ORACLES, TWIN_ORACLES, Observations
 from report import Report
 
 # For each tenant. A light run has at least twice as many.
@@ -80,8 +80,10 @@ def check_histories(report: Report, end: float) -> None:
 
 def check_counts(report: Report, tenant: str, minutes: float, end: float) -> None:
     rates = TWIN_COUNTS_PER_MINUTE_MIN if report.seen.plan else COUNTS_PER_MINUTE_MIN
-    if tenant == "pair":
+    if tenant in HA_TENANTS:
         rates = rates | PAIR_COUNTS_PER_MINUTE_MIN
+        if tenant == "once":
+            del rates["samples points"]
     elif tenant.startswith("twins"):
         rates = rates | HISTOGRAMS_PER_MINUTE_MIN
     for name, rate in rates.items():

@@ -44,7 +44,7 @@ DEPLOY_SECONDS = [-3, 2, 8, -1, 5]
 RESTART_SECONDS = {3: 0, 10: 32}
 QUIET_SECONDS = 55
 SCRAPED = 'job=~"app|shop|kube-state-metrics|checkout"'
-PRESENT = list(itertools.product(TWINS, [*shop.COUNTS, shop.VERSION_JOIN]))
+PRESENT = list(itertools.product(TWINS, [*shop.COUNTS, *shop.JOINS]))
 
 
 def at(moment: float, work: Callable[..., object], *arguments: object) -> threading.Thread:

@@ -10,7 +10,7 @@ import hosts
 import yaml
 
 import shop
-from observations import EVALUATION_SECONDS, ORACLES, REPLICA_LABEL
+from observations import EVALUATION_SECONDS, HA_TENANTS, ORACLES, REPLICA_LABEL
 from processes import Process, address, port, repeat, write
 
 HERE = pathlib.Path(__file__).resolve().parent
@@ -20,6 +20,11 @@ SERVERS = ["prom0", "prom1", "mirror", "monitor"]
 # The tenants that also evaluate the files of --rules.
 KUBERNETES_TENANTS = ["pair", "single"]
 KEY = "everyday"
+ELECTION = {
+    "accept_ha_samples": True,
+    "ha_cluster_label": "prometheus",
+    "ha_replica_label": REPLICA_LABEL,
+}
 
 Config = dict[str, Any]
 
@@ -128,7 +133,8 @@ class Installation:
     def limits(self, series_max: int) -> Config:
         # More than ten times what the pair sends.
         rate = 600 if self.is_light else 10_000
-        return {"default": {"head_series_limit": series_max, "ingestion_rate": rate}}
+        default = {"head_series_limit": series_max, "ingestion_rate": rate}
+        return {"default": default, "tenants": {"once": ELECTION}}
 
     def announce_pods(self) -> None:
         names = {f"/{pod}": f"app-{pod}" for pod in shop.pods(self.shop.deployed(time.time()))}
@@ -215,7 +221,7 @@ class Installation:
             rule_files=["shop-rules.yml", self.copy_own_alerts()],
             remote_write=[self.remote_write("monitor", "steady")],
         )
-        for name, tenants in ("prom0", ["pair", "single"]), ("prom1", ["pair"]):
+        for name, tenants in ("prom0", [*HA_TENANTS, "single"]), ("prom1", HA_TENANTS):
             self.start_prometheus(
                 name,
                 {"scrape_interval": "15s", "external_labels": labels_of(name)},
@@ -244,8 +250,6 @@ class Installation:
         return {
             "url": f"http://{address('writes')}/api/v1/receive",
             "headers": {"THANOS-TENANT": tenant, "Sender": sender},
-            # No receiver can know of a stale marker that a full request has left for the next one.
-            "queue_config": {"max_samples_per_send": 5000},
             "write_relabel_configs": [
                 # granary records the same names.
                 {"action": "drop", "source_labels": ["__name__"], "regex": self.results},

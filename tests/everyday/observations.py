@@ -11,10 +11,13 @@ FOLDER = "observations"
 # Each tenant with the Prometheus servers that have its samples. vmagent also writes to `mirror`.
 ORACLES = {
     "pair": ["prom0", "prom1"],
+    "once": ["prom0", "prom1"],
     "single": ["prom0"],
     "agent": ["mirror"],
     "steady": ["monitor"],
 }
+# These two get the same pair. `once` elects one server.
+HA_TENANTS = ("pair", "once")
 # With --failovers: the tenants that store a pair once, with its servers. `twins2` gets remote
 # write 2.0. The shards only pose as a pair.
 TWINS = {"twins1": ["prom0", "prom1"], "twins2": ["prom0", "prom1"], "agents": ["agent0", "agent1"]}

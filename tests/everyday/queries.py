@@ -12,10 +12,10 @@ import shop
 from installation import KUBERNETES_TENANTS, Config, Installation, recording_rules
 from observations import (
     EVALUATION_SECONDS,
+    HA_TENANTS,
     ORACLES,
     PAIRS,
     STEP_SECONDS,
-    TWINS,
     Body,
     Comparison,
     History,
@@ -31,7 +31,10 @@ SETTLED_SECONDS = 60
 RECORDED_SECONDS = 120
 # An alert that ends while its Prometheus restarts gets no stale marker.
 ALERTS = "ALERTS and last_over_time(ALERTS[65s])"
-PRESENT = [*itertools.product(["pair", "steady"], shop.COUNTS), ("pair", shop.VERSION_JOIN)]
+PRESENT = [
+    *itertools.product([*HA_TENANTS, "steady"], shop.COUNTS),
+    *itertools.product(HA_TENANTS, shop.JOINS),
+]
 THROTTLED = 'granary_tenant_refusals_total{reason="ingestion_rate"} > 0'
 
 # A tenant and an expression.
@@ -100,10 +103,7 @@ def compare_record(kind: str, tenant: str, servers: list[str], rule: Config, tim
     tick = recorded[0]["values"][0][0] if recorded else 0
     start = times.start + ((tick - times.start) % EVALUATION_SECONDS or EVALUATION_SECONDS)
     form = {"start": f"{start:.3f}", "end": times.stop, "step": EVALUATION_SECONDS}
-    # A switch leaves samples up to 20 seconds apart, which lowers a rate at the edge of its range.
-    # So a result of twins is also right if their complete samples give it.
-    sources = [*servers, tenant] if tenant in TWINS else servers
-    expected = [get(it, "query_range", query=rule["expr"], **form) for it in sources]
+    expected = [get(it, "query_range", query=rule["expr"], **form) for it in servers]
     save(Comparison(kind, tenant, time.time(), rule["expr"], response, expected))
 
 
@@ -141,7 +141,8 @@ def audit(installation: Installation, start: float) -> None:
     written = range(int(start), int(time.time()) - SETTLED_SECONDS)
     recorded = audit_results(installation, shop.DASHBOARD, start)
     for tenant, servers in ORACLES.items():
-        for server in servers:
+        # With --failovers, the samples of elected servers are compared term by term.
+        for server in servers if tenant != "once" else ():
             compare_samples(tenant, server, installation.results, written)
     for rule in comparable_rules(installation.other_groups):
         for tenant in KUBERNETES_TENANTS:

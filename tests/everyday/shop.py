@@ -11,9 +11,13 @@ from observations import Notification, save
 PODS = 12
 POD_TURNOVER_SECONDS = 50
 VERSION_SECONDS = 47
+# A new pod has no IP for so long that often only one server of a pair sees that.
+PENDING_SECONDS = 8
 # These series replace each other within one scrape, so their number never changes.
 COUNTS = {"count(shop_build_info)": 1, "count(kube_pod_info)": PODS}
 VERSION_JOIN = "shop_queue_length * on (job) group_left (version) shop_build_info"
+POD_JOIN = "kube_pod_owner * on (pod) group_left (node) kube_pod_info"
+JOINS = [VERSION_JOIN, POD_JOIN]
 ABSENCE = "all:shop_orders:absent"
 TEXT = "text/plain; version=0.0.4"
 PROTOBUF = (
@@ -21,7 +25,7 @@ PROTOBUF = (
 )
 DASHBOARD = [
     *COUNTS,
-    VERSION_JOIN,
+    *JOINS,
     'up{job=~"app|shop"}',
     "sum by (code) (rate(app_requests_total[1m]))",
     "sum(irate(app_requests_total[1m]))",
@@ -37,8 +41,7 @@ DASHBOARD = [
     "rate(container_cpu_usage_seconds_total[2m]) * on (pod) group_left (node) kube_pod_info",
 ]
 # Twins are compared with a third server, so no result may depend much on single scrapes.
-# A switch shifts the scrape times, which changes how far `rate` extrapolates four of them.
-SENSITIVE = ("(pod)", "[1m]", "avg_over_time(", "app_workers", "up{")
+SENSITIVE = ("(pod)", "avg_over_time(", "app_workers", "up{")
 TWIN_DASHBOARD = [query for query in DASHBOARD if not any(it in query for it in SENSITIVE)]
 
 
@@ -76,7 +79,8 @@ def shop_metrics(deployed: float, now: float) -> Iterator[str]:
 def state_metrics(deployed: float, now: float) -> Iterator[str]:
     for pod in pods(deployed):
         own = f'namespace="shop",pod="app-{pod}"'
-        yield f'kube_pod_info{{{own},node="worker-{pod % 3}"}} 1'
+        ip = f"10.0.0.{pod % 250}" if age_of(pod, now) >= PENDING_SECONDS else ""
+        yield f'kube_pod_info{{{own},node="worker-{pod % 3}",pod_ip="{ip}"}} 1'
         yield f'kube_pod_owner{{{own},owner_kind="StatefulSet",owner_name="app"}} 1'
         yield f'kube_pod_container_resource_requests{{{own},container="app",resource="cpu"}} 0.5'
         yield f'kube_pod_status_phase{{{own},phase="Pending"}} {int(age_of(pod, now) < 25)}'

@@ -6,8 +6,17 @@ import hosts
 from client import field, varint
 
 import queries
-from installation import Config, Installation, discovered_job, job, labels_of, shop_jobs, target
-from observations import PAIRS, REPLICA_LABEL, SCRAPE_SECONDS, TWIN_ORACLES
+from installation import (
+    ELECTION,
+    Config,
+    Installation,
+    discovered_job,
+    job,
+    labels_of,
+    shop_jobs,
+    target,
+)
+from observations import PAIRS, SCRAPE_SECONDS, TWIN_ORACLES
 from processes import WAIT_SECONDS_MAX
 
 SCRAPING = {"scrape_interval": f"{SCRAPE_SECONDS}s"}
@@ -53,8 +62,7 @@ class Twins(Installation):
         self.shop.protobuf_pages["/checkout"] = checkout_metrics
 
     def limits(self, series_max: int) -> Config:
-        labels = {"ha_cluster_label": "prometheus", "ha_replica_label": REPLICA_LABEL}
-        return {"default": {"accept_ha_samples": True, "head_series_limit": series_max, **labels}}
+        return {"default": {"head_series_limit": series_max, **ELECTION}}
 
     def own_flags(self) -> list[str]:
         return []

@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 
 import shop
-from observations import EVALUATION_SECONDS, STEP_SECONDS, TWINS, Body, Comparison
+from observations import EVALUATION_SECONDS, HA_TENANTS, STEP_SECONDS, TWINS, Body, Comparison
 from report import Report
 
 ADDED_LABELS = {"tenant_id", "prometheus", "prometheus_replica"}
@@ -66,7 +66,7 @@ def check(report: Report, comparison: Comparison) -> None:
     if not check_status(report, comparison):
         return
     # A lone server that restarts misses stale markers, and then shows too many series itself.
-    if comparison.query in shop.COUNTS and comparison.tenant in ("pair", "steady", *TWINS):
+    if comparison.query in shop.COUNTS and comparison.tenant in (*HA_TENANTS, "steady", *TWINS):
         check_count(report, comparison)
     if comparison.kind == "absence" and not results_of(comparison.response):
         report.fail("absence not reported in time", comparison.time, comparison.tenant)
@@ -87,9 +87,9 @@ def check_status(report: Report, comparison: Comparison) -> bool:
     report.counts["errors" if error else "warnings", tenant] += 1
     text = f"{tenant}: {comparison.query}: {trouble}"
     if is_join and error.startswith("422"):
-        if tenant == "pair" or all("data" in it for it in comparison.expected):
+        if tenant in HA_TENANTS or all("data" in it for it in comparison.expected):
             report.fail("failed join", comparison.time, text)
-    elif not error and tenant in TWINS and all(SWITCHING in it for it in trouble):
+    elif not error and tenant in ("once", *TWINS) and all(SWITCHING in it for it in trouble):
         # A query that a switch begins under cannot wait for it. `elections` limits their number.
         report.counts["warnings of a switch", tenant] += 1
     elif report.is_planned(comparison.time):
@@ -129,7 +129,7 @@ def check_points(report: Report, comparison: Comparison) -> None:
             if kind == "record" and report.phase_at(at / 1000) == "cut senders":
                 report.counts["record points of the cut", tenant] += 1
             expected = [points.get(at) for points in oracles]
-            if tenant == "pair" and comparison.query in shop.COUNTS:
+            if tenant in HA_TENANTS and comparison.query in shop.COUNTS:
                 # After restarts, both servers can lack a stale marker that the other one has.
                 expected.append(shop.COUNTS[comparison.query])
             if any(is_same(own.get(at), value) for value in expected):
