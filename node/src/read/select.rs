@@ -51,10 +51,11 @@ pub(crate) struct Pipeline {
 
 impl Pipeline {
     /// Results pass the stages from top to bottom, and selections from bottom to top.
-    fn stages(&self, samples: SampleUse) -> impl Stage {
+    fn stages(&self, selections: &[Selection], samples: SampleUse) -> impl Stage {
         // Reads enough nodes, and the bucket.
         // Notices: `Incomplete`, `NotRestored`, `BlocksCutOff`.
-        let stage = FromReplicas;
+        let start_ms = selections.iter().map(|it| it.start_ms).min();
+        let stage = FromReplicas { margin_until_ms: start_ms.unwrap_or(i64::MIN) };
         // Hides what is deleted, replaced by a correction, or past its retention.
         // Notice: `PendingCutoff`.
         let stage = WithoutDeleted(stage);
@@ -79,7 +80,7 @@ impl Pipeline {
     ) -> Result<MergedRead, ReadError> {
         // 1. Fetch all copies of the series.
         let Fetched { parts, notices } =
-            self.stages(samples).series_of_all(&self.context, selections).await?;
+            self.stages(selections, samples).series_of_all(&self.context, selections).await?;
         // The rules of a batch share a slot, so each must fail in its own read.
         let reader = self.context.request.reader;
         let mut failing = notices.iter().filter(|it| it.effect(reader) == NoticeEffect::Fail);
@@ -123,8 +124,10 @@ impl Pipeline {
         + Send
         + 'static,
     ) -> Result<T, ReadError> {
-        let Fetched { parts, notices } =
-            self.stages(SampleUse::None).series_of_all(&self.context, selections).await?;
+        let Fetched { parts, notices } = self
+            .stages(selections, SampleUse::None)
+            .series_of_all(&self.context, selections)
+            .await?;
         let missing = self.context.report(notices);
         let rules = &self.context.request.labels;
         let names = Dictionary::new();
@@ -140,7 +143,7 @@ impl Pipeline {
     ) -> Result<Found<BTreeSet<String>>, ReadError> {
         let all = self.context.selections(selectors, times);
         let Fetched { mut parts, notices } =
-            self.stages(SampleUse::None).strings_of_all(&self.context, name, &all).await?;
+            self.stages(&all, SampleUse::None).strings_of_all(&self.context, name, &all).await?;
         let missing = self.context.report(notices);
         parts.retain(|part| !part.is_empty());
         // A single part is only counted.

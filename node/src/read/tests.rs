@@ -31,7 +31,9 @@ fn times(start_ms: i64, end_ms: i64) -> TimeRange {
 /// Reads all series through the innermost stage alone.
 async fn fetch(fanout: &Fanout, times: TimeRange) -> SeriesResult {
     let context = fanout.pipeline().context;
-    FromReplicas.series(&context, &context.selection(&[], times)).await
+    FromReplicas { margin_until_ms: i64::MIN }
+        .series(&context, &context.selection(&[], times))
+        .await
 }
 
 fn replica() -> Arc<dyn LocalReplica> {

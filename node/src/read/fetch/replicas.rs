@@ -35,12 +35,15 @@ use crate::read::context::{
 use crate::read::sources::server::names_or_values;
 use asking::{BucketQuestion, ReplicaSet};
 
-pub(crate) struct FromReplicas;
+pub(crate) struct FromReplicas {
+    /// Earlier samples only help to choose a server of a pair. A result is complete without them.
+    pub margin_until_ms: i64,
+}
 
 #[async_trait]
 impl Stage for FromReplicas {
     async fn series(&self, context: &ReadContext, selection: &Selection) -> SeriesResult {
-        let set = ReplicaSet::of(context);
+        let set = ReplicaSet { margin_until_ms: self.margin_until_ms, ..ReplicaSet::of(context) };
         let selection = set.without_mixed_sources(selection);
         let Fetched { parts, mut notices } = set.series(&selection).await?;
         let mut parts = Vec::from_iter(parts.into_iter().flatten());
@@ -89,7 +92,25 @@ impl<'c> ReplicaSet<'c> {
         let read = read.map(|sent| sent.unwrap_or(Ok(BTreeSet::new()))).shared();
         let bucket = self.sources.bucket.as_ref().filter(|_| !selection.exemplars);
         let bucket = bucket.map(|bucket| BucketQuestion {
-            ask: Box::new(move |share| self.select_stored(bucket, selection, share, read.clone())),
+            ask: Box::new(move |share| {
+                let read = read.clone();
+                let wide = self.select_stored(bucket, selection, share, read.clone());
+                let start_ms = self.margin_until_ms.min(selection.end_ms);
+                if start_ms <= selection.start_ms || start_ms < share.until_ms {
+                    return wide;
+                }
+                // The nodes have all but the margin, so a bucket that is down may not matter.
+                Box::pin(async move {
+                    match wide.await {
+                        Ok((_, Completeness { complete: false, .. }))
+                        | Err(ReadError::Unavailable(_)) => {
+                            let narrow = Selection { start_ms, ..selection.clone() };
+                            self.select_stored(bucket, &narrow, share, read).await
+                        }
+                        reply => reply,
+                    }
+                })
+            }),
         });
         let asked = self.ask(
             TimeRange::of_samples(selection),

@@ -63,7 +63,8 @@ impl Pipeline {
         slot.sharded = None;
         let part = self.part(slot).strict();
         selection.budget = Some(part.context.slot.budget.clone());
-        let parts = part.stages(SampleUse::Instants).series(&part.context, &selection).await?.parts;
+        let stages = part.stages(std::slice::from_ref(&selection), SampleUse::Instants);
+        let parts = stages.series(&part.context, &selection).await?.parts;
         part.merge_in_groups(parts, rules, dictionary).await
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct ReplicaSet<'c> {
     pub context: &'c ReadContext,
     pub sources: &'c Sources,
     pub slot: &'c Arc<QuerySlot>,
+    /// See [`super::FromReplicas`].
+    pub margin_until_ms: i64,
 }
 
 type SourceReply<T> = Result<(T, Completeness), ReadError>;
@@ -57,7 +59,8 @@ enum SourceId {
 
 impl<'c> ReplicaSet<'c> {
     pub(super) fn of(context: &'c ReadContext) -> ReplicaSet<'c> {
-        ReplicaSet { context, sources: &context.sources, slot: &context.slot }
+        let ReadContext { sources, slot, .. } = context;
+        ReplicaSet { context, sources, slot, margin_until_ms: i64::MIN }
     }
 
     /// Queries enough of the replicas that may hold these tenants and times, and the bucket. It
@@ -141,6 +144,7 @@ impl<'c> ReplicaSet<'c> {
                 replies.push(self.stored(&bucket, all).await);
             }
         }
+        let times = TimeRange { start_ms: times.start_ms.max(self.margin_until_ms), ..times };
         if self.sources.bucket.is_none()
             && self.sources.views.has_bucket()
             && (times.start_ms < needed_ms || self.sources.views.has_imports(times))
