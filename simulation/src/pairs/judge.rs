@@ -284,10 +284,10 @@ impl Judge<'_> {
                 && !is_right(query, value, self.is_doubled(target, time_ms))
             {
                 let invariant = if is_rule { "I56" } else { "I55" };
-                let all =
-                    self.history.samples.iter().filter(|it| {
-                        it.series.get("instance") == Some(target) && it.has_exemplar()
-                    });
+                let metric = if query == Query::VersionAge { VERSIONS } else { COUNTER };
+                let all = self.history.samples.iter().filter(|it| {
+                    it.series.get("instance") == Some(target) && it.series.metric_name() == metric
+                });
                 let around = self.around(&Vec::from_iter(all), time_ms - RANGE_MS..time_ms);
                 let text = format!("{query:?} of {target} is {value:?} at {time_ms}:{around}");
                 return fail(invariant, text);

@@ -62,7 +62,9 @@ pub(crate) fn read_joined(
     let chunks = servers.iter().flat_map(|server| &server.raw);
     let newest_ms = joining.group.map(Group::newest_ms).or(chunks.map(|it| it.max_ms).max());
     let known_ms = newest_ms.filter(|_| !joining.presumes_ends).map_or(end_ms, |ms| ms.min(end_ms));
-    if is_on_time(start_ms, known_ms) {
+    // A gap right after the end is filled from half an interval earlier on.
+    let next_ms = first.within(end_ms, i64::MAX).next().map_or(i64::MAX, |at| first.time_ms(at));
+    if is_on_time(start_ms, known_ms.max(next_ms.min(newest_ms.unwrap_or(end_ms)))) {
         columns.append(&first.samples, first.within(start_ms, end_ms));
         return Ok(false);
     }

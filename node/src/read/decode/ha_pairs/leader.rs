@@ -127,7 +127,7 @@ fn value_among(seen: &[Seen<'_>]) -> Option<Pick> {
     let having = seen.iter().filter(|it| it.has_value());
     let newest = having.clone().rev().max_by_key(|it| it.last_ms())?;
     let steady = having.clone().find(|own| {
-        let interval_ms = own.interval_ms().or_else(|| newest.interval_ms());
+        let interval_ms = own.interval_ms().or_else(|| having.clone().find_map(Seen::interval_ms));
         let interval_ms = interval_ms.unwrap_or(DEFAULT_INTERVAL_MS);
         (own.samples.len() == 1 || own.follows_on(interval_ms))
             && newest.last_ms() - own.last_ms() <= interval_ms + interval_ms / 10
@@ -164,6 +164,12 @@ impl<'c> Seen<'c> {
 
     fn interval_ms(&self) -> Option<i64> {
         median_ms(self.copy.distances(&self.samples, DISTANCES))
+    }
+
+    /// A distance far beyond the lookback is no interval: the series has ended and come back.
+    fn is_slow(&self) -> bool {
+        let slow_ms = SLOWEST_MS + 1..=LOOKBACK_MS + LOOKBACK_MS / 10;
+        self.has_value() && self.interval_ms().is_some_and(|ms| slow_ms.contains(&ms))
     }
 
     /// Whether its last two samples are values of consecutive scrapes.
@@ -258,7 +264,7 @@ impl<'s> Ranking<'s> {
         let first = &seen[0];
         let is_first = first.copy.server == self.servers[0].server;
         let is_slow = seen.iter().all(|it| it.has_value() || !it.is_current)
-            && seen.iter().any(|it| it.has_value() && it.interval_ms() > Some(SLOWEST_MS));
+            && seen.iter().any(Seen::is_slow);
         if is_first && first.is_current && first.is_on_time(self.step.now_ms) || is_slow {
             return true;
         }

@@ -196,6 +196,16 @@ fn a_slow_series_among_fast_ones_outlasts_a_restart_of_either_server() {
 }
 
 #[test]
+fn a_version_that_returns_after_many_minutes_is_not_taken_for_a_slow_series() {
+    let mut stored = Stored::new();
+    add(&mut stored, "a", 0, &["1"; 40].join(" "), "");
+    add(&mut stored, "b", 12, &["1"; 40].join(" "), "");
+    stored.insert((info("", "2"), "b"), counted([432, 972].into_iter()));
+    let found = PairNode::with(&stored, false).graph("count(info)", 900_000, 1_100_000, 5_000);
+    assert_eq!(found.iter().find(|(_, count)| count[""] != 1.0), None);
+}
+
+#[test]
 fn rates_are_exact_through_twenty_failovers_only_where_a_tenant_elects() {
     let mut seconds = vec![0];
     for failover in 0..20 {
