@@ -269,10 +269,10 @@ impl<'s> Seen<'s> {
         long.map(move |(a, b)| Gap::between(a, b, interval_ms))
     }
 
-    /// Whether it comes at regular distances, apart from one change of the elected server.
+    /// Whether it comes at regular distances, apart from a failover and the change back.
     fn is_regular(&self, interval_ms: i64) -> bool {
         let distances = self.survey.copy.distances(&self.samples, CHECKED_DISTANCES);
-        distances.filter(|it| (it.ms - interval_ms).abs() > interval_ms / 20).count() <= 1
+        distances.filter(|it| (it.ms - interval_ms).abs() > interval_ms / 20).count() <= 2
     }
 }
 
