@@ -8,8 +8,8 @@
 //! 3. An old value without a stale marker ends when another server lacks it.
 //! 4. A range takes the server that misses least, and the others fill its gaps ([`ranges`]).
 //!
-//! [`joined`] applies the rule for readers that take a whole series, and [`presence`] to downsampled
-//! data. [`on_time`] finds the steps at which only the first server needs to be decoded.
+//! [`joined`] applies the rule for readers that take a whole series, and [`presence`] to
+//! downsampled data. [`on_time`] finds the steps at which only the first server needs to be decoded.
 
 mod counters;
 pub mod follow;
