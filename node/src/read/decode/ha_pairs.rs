@@ -9,7 +9,7 @@
 //! 4. A range takes the server that misses least, and the others fill its gaps ([`ranges`]).
 //!
 //! [`joined`] applies the rule for readers that take a whole series, and [`presence`] to
-//! downsampled data. [`on_time`] finds the steps at which only the first server needs to be decoded.
+//! downsampled data. [`on_time`] finds the steps at which only the first server is decoded.
 
 mod counters;
 pub mod follow;
