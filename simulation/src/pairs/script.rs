@@ -105,15 +105,16 @@ impl Target {
         }
     }
 
-    /// The samples of the scrape at `next_ms`.
-    pub fn scrape(&mut self, server: usize, random: &mut Random) -> Vec<Sample> {
+    /// The samples of the scrape at `next_ms`, by a server that first started at `began_ms`.
+    pub fn scrape(&mut self, server: usize, began_ms: i64, random: &mut Random) -> Vec<Sample> {
         let read_ms = self.next_ms + random.between(0, READ_MS_MAX);
         let [fine, coarse] = [read_ms, read_ms / 1000].map(|count| Origin {
             tenant: 0,
             serial: (count * STEP).unsigned_abs() + server as u64 + 1,
         });
         let bits = bits_of(fine, false);
-        let version = (self.next_ms + self.phase_ms) / VERSION_MS;
+        // Twins have the same series, so all of them must see the first version too.
+        let version = (self.next_ms.max(began_ms + 2 * SCRAPE_MS) + self.phase_ms) / VERSION_MS;
         let ended = self.version.replace(version).filter(|before| *before != version);
         let mut all = vec![
             self.sample(server, COUNTER, None, bits),

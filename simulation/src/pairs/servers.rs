@@ -79,7 +79,7 @@ impl Server {
         let Scraper { number, targets, .. } = &mut *self.scraper.borrow_mut();
         for target in targets.iter_mut().filter(|target| target.next_ms <= now_ms()) {
             if self.state.get() != State::Down && target.next_ms >= history.began_ms {
-                for sample in target.scrape(*number, random) {
+                for sample in target.scrape(*number, history.began_ms, random) {
                     let shard = xxh3_64(sample.sent.as_bytes()) as usize % self.queues.len();
                     self.queues[shard].borrow_mut().push_back(history.samples.len());
                     history.samples.push(sample);

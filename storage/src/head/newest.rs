@@ -19,7 +19,8 @@ pub struct LastSample {
     /// If the series has only later samples, this is the first of those.
     pub time_ms: i64,
     /// The greater of the two distances before it. A stale marker or a change of servers can make
-    /// one of them short. The pause after a stale marker does not count.
+    /// one of them short, so if there is only one, the distance after it is the other. The pause
+    /// after a stale marker does not count.
     pub interval_ms: Option<i64>,
     /// Whether it is known to be a stale marker.
     pub is_marker: bool,
@@ -97,7 +98,9 @@ impl Search {
             Some((*to)?.0 - from_ms)
         });
         let (time_ms, is_marker) = self.last[2].or(self.next_ms.map(|ms| (ms, false)))?;
-        Some(LastSample { time_ms, interval_ms: steps.max(), is_marker })
+        let next_ms = self.next_ms.filter(|_| !is_marker && steps.clone().count() == 1);
+        let interval_ms = steps.chain(next_ms.map(|ms| ms - time_ms)).max();
+        Some(LastSample { time_ms, interval_ms, is_marker })
     }
 
     fn add_chunk(&mut self, encoding: u8, data: &[u8]) {
@@ -126,11 +129,12 @@ mod tests {
     #[test]
     fn the_last_sample_has_the_greater_of_its_last_two_steps() {
         // A negative time has a stale marker.
-        let table: [(&[i64], _); 7] = [
+        let table: [(&[i64], _); 8] = [
             (&[], None),
             (&[130, 115], Some((115, None))),
             (&[90, 110], Some((90, None))),
             (&[96, 10, 80, 110, 95, 95], Some((96, Some(15)))),
+            (&[94, 95, 110], Some((95, Some(15)))),
             (&[60, 100], Some((100, Some(40)))),
             (&[5, -20, 95], Some((95, Some(15)))),
             (&[-5, 80, -95], Some((95, Some(15)))),

@@ -200,6 +200,8 @@ pub(super) struct Standing {
     pub elected_ms: i64,
     pub differs: bool,
     is_closed: bool,
+    /// Whether the elected server seems to have stopped, so that this one may soon take over.
+    is_ahead: bool,
 }
 
 impl Standing {
@@ -213,7 +215,8 @@ impl Standing {
         let elected_ms = servers.get(&pair.current().server).map_or(0, |seen| seen.newest_ms);
         let is_closed = pair.successor().is_some();
         let differs = servers.get(server).is_some_and(|own| own.differs(now_ms));
-        Standing { elected_ms, differs, is_closed }
+        let is_ahead = servers.get(server).is_some_and(|it| it.newest_ms > elected_ms + OVERDUE_MS);
+        Standing { elected_ms, differs, is_closed, is_ahead }
     }
 }
 
@@ -264,10 +267,12 @@ impl Waiting {
         if self.route != Route::Standby {
             return Step::Store(self.route);
         }
-        if !self.is_stored && standing.differs || is_stopping && self.is_open(standing) {
+        let passed_ms = standing.elected_ms - self.newest_ms - STANDBY_KEPT_MS;
+        // A server that has stopped may have sent only a part of its last scrapes.
+        let may_be_needed = self.is_open(standing) || standing.is_ahead && passed_ms < 0;
+        if !self.is_stored && standing.differs || is_stopping && may_be_needed {
             return Step::Store(Route::Labeled);
         }
-        let passed_ms = standing.elected_ms - self.newest_ms - STANDBY_KEPT_MS;
         let ripe_for_ms = passed_ms.max(self.age_ms - KEPT_MS_MAX);
         if !is_stopping && (ripe_for_ms < 0 || standing.is_closed) {
             return Step::Wait;

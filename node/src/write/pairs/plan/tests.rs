@@ -144,6 +144,8 @@ fn only_a_check_discards_samples_that_are_not_stored() {
         (kept, closed, Haste::None, Step::Wait),
         (kept, past(0), Haste::Stopping, due),
         (kept, past(-1), Haste::Stopping, Step::Store(Labeled)),
+        (kept, Standing { is_ahead: true, ..past(7) }, Haste::Stopping, Step::Store(Labeled)),
+        (kept, Standing { is_ahead: true, ..past(70) }, Haste::Stopping, due),
         (kept, closed, Haste::Stopping, Step::Store(Labeled)),
         (kept, differing, Haste::None, Step::Store(Labeled)),
         (stored, differing, Haste::None, due),
