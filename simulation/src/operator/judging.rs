@@ -145,7 +145,9 @@ fn judge_pair(
     let mut second = shared.iter().rev().step_by(2).skip(1);
     match second.find(|it| found.contains(it)).filter(|_| shared == samples) {
         Some(extra) => {
-            Err(Violation::new("I49", format!("has {extra:?}, and the first server has no gap")))
+            let times_ms = Vec::from_iter(shared.iter().step_by(2).map(|it| it.scrape.time_ms));
+            let text = format!("has {extra:?}, and the first server has no gap in {times_ms:?}");
+            Err(Violation::new("I49", text))
         }
         None => Ok(()),
     }

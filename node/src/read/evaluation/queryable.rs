@@ -120,7 +120,10 @@ impl SeriesBatch for MergedBatch {
     ) -> Result<(), SourceError> {
         let wanted = self.begin_read(start_ms, end_ms, aggregate);
         let index = self.series.start + index;
-        self.of.merged.read_for(index, &wanted, self.of.reading, Joining::default(), columns)?;
+        let merged = &self.of.merged;
+        let delivered_ms = merged.is_of_pair(index).then(|| merged.newest_ms());
+        let joining = Joining { delivered_ms, ..Joining::default() };
+        merged.read_for(index, &wanted, self.of.reading, joining, columns)?;
         Ok(())
     }
 

@@ -267,7 +267,7 @@ impl<'e> ExportedSeries<'e> {
         }
         let joining = Joining {
             group: None,
-            presumes_ends: true,
+            delivered_ms: Some(i64::MAX),
             is_one_range: *reader != ReaderKind::Export,
             is_named_counter: self.is_named_counter(),
         };

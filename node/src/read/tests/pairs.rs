@@ -18,6 +18,7 @@ use self::world::{END_MS, SCENARIOS, Scenario, Stored, World};
 use crate::config::QueryConfig;
 use crate::env::SystemClock;
 use crate::read::context::{Admission, ReadView, ReaderKind, TenantScope, TimeRange, Views};
+use crate::read::evaluation::rule_queries::RuleBatch;
 use crate::read::evaluation::{Querier, QueryParts};
 use crate::read::fakes::{FakeReplica, sources};
 use crate::read::lookups::export::{ChunkForm, ExportRequest};
@@ -98,6 +99,25 @@ impl PairNode {
 
     fn graph(&self, text: &str, start_ms: i64, end_ms: i64, step_ms: i64) -> Points {
         self.query(text, QueryTimes::Range { start_ms, end_ms, step_ms })
+    }
+
+    /// How many series a rule would wait for.
+    fn overdue(&self, text: &str, time_ms: i64) -> usize {
+        let batch = RuleBatch {
+            group: String::new(),
+            texts: vec![text.to_owned()],
+            watched: Vec::new(),
+            time_ms,
+            wait_ms: 0,
+            own: Arc::default(),
+            parsed: Arc::default(),
+            encode: |_, _| (),
+        };
+        let mut replies = block_on(async {
+            let running = self.0.admit(self.0.options(TenantScope::All)).await.unwrap();
+            running.evaluate_batch(batch).await
+        });
+        replies.remove(0).found.unwrap().1.missing.len()
     }
 
     /// What an export of a metric has, and its warnings.
@@ -282,10 +302,8 @@ fn an_export_shows_elsewhere_what_queries_show_here() {
         assert_eq!(here, there, "{world}");
 
         let (mut counter, warnings) = node.export("requests_total", times, Aggregate::Average);
-        let increase = "increase(requests_total[20m])";
-        let found = PairNode::with(&counter, false).query(increase, QueryTimes::Instant(END_MS));
-        let is_right = (found[&END_MS][""] / 12_000.0 - 1.0).abs() < 0.01;
-        assert!(is_right || warnings.iter().any(|it| it.contains("requests_total")), "{world}");
+        let is_named = warnings.iter().any(|it| it.contains("requests_total"));
+        assert!(is_named || world.has_right_increase(&counter), "{world}");
         assert!(warnings.is_empty() || world.scenario == Scenario::Disagreeing, "{world}");
 
         let pieces = (0..=END_MS).step_by(170_000).map(|start_ms| {
@@ -297,8 +315,7 @@ fn an_export_shows_elsewhere_what_queries_show_here() {
         assert!(pieces.flatten().map(bits).eq(whole.into_iter().map(bits)), "{world}");
 
         let (for_rates, _) = node.export("requests_total", times, Aggregate::Counter);
-        let found = PairNode::with(&for_rates, false).query(increase, QueryTimes::Instant(END_MS));
-        assert!((found[&END_MS][""] / 12_000.0 - 1.0).abs() < 0.01, "{world}: {found:?}");
+        assert!(world.has_right_increase(&for_rates), "{world}");
         let mut distances_ms =
             for_rates.values().flat_map(|it| it.array_windows()).map(|[a, b]| b.0 - a.0);
         assert!(distances_ms.all(|ms| ms < 2 * world.interval_ms), "{world}");

@@ -28,9 +28,9 @@ const RISES_MIN: usize = 4;
 pub struct Joining<'g> {
     /// Without one, the series is judged alone.
     pub group: Option<&'g dyn Group>,
-    /// Whether a series ends when its only remaining server is overdue. A rule's check for late
-    /// samples must see that the series is still due.
-    pub presumes_ends: bool,
+    /// Up to this time, a series ends when its only remaining server is overdue. After it, all
+    /// servers may just be late, and a rule must see that the series is still due.
+    pub delivered_ms: Option<i64>,
     /// Whether it begins with the server that a range selector would take, and not with the first.
     /// That has fewer changes of server, but consecutive reads do not fit together.
     pub is_one_range: bool,
@@ -61,7 +61,7 @@ pub(crate) fn read_joined(
     };
     let chunks = servers.iter().flat_map(|server| &server.raw);
     let newest_ms = joining.group.map(Group::newest_ms).or(chunks.map(|it| it.max_ms).max());
-    let known_ms = newest_ms.filter(|_| !joining.presumes_ends).map_or(end_ms, |ms| ms.min(end_ms));
+    let known_ms = newest_ms.max(joining.delivered_ms).map_or(end_ms, |ms| ms.min(end_ms));
     // A gap right after the end is filled from half an interval earlier on.
     let next_ms = first.within(end_ms, i64::MAX).next().map_or(i64::MAX, |at| first.time_ms(at));
     if is_on_time(start_ms, known_ms.max(next_ms.min(newest_ms.unwrap_or(end_ms)))) {
@@ -71,7 +71,8 @@ pub(crate) fn read_joined(
     let mut copies = vec![first];
     decode_each(&servers[1..], |_| true, &around, slot, &mut copies)?;
     let main = joining.is_one_range.then(|| only_copy_for(&copies, wanted.times));
-    let picks = filled(&copies, main.flatten().unwrap_or(0));
+    let is_counter = joining.is_named_counter || wanted.aggregate == Aggregate::Counter;
+    let picks = filled(&copies, main.flatten().unwrap_or(0), is_counter);
     let alone = Alone::of(&copies);
     let ends = Ends { copies: &copies, group: joining.group.unwrap_or(&alone), joining };
     let mut times_ms = Vec::from_iter(copies.iter().flat_map(|it| &it.samples.timestamps).copied());
@@ -85,7 +86,6 @@ pub(crate) fn read_joined(
     let mut later =
         picks.iter().copied().skip_while(|it| it.time_ms(&copies) < first_ms).peekable();
     // In a counter, another server's value could be a false reset, which is worse than a hole.
-    let is_counter = joining.is_named_counter || wanted.aggregate == Aggregate::Counter;
     let meets_predecessor = joining.group.is_some() && !is_counter;
     for (at, &time_ms) in times_ms.iter().enumerate().take_while(|it| *it.1 <= end_ms) {
         slot.check()?;
@@ -165,12 +165,13 @@ impl Ends<'_> {
 
     /// When the latest value up to a time becomes old, if no server has a good scrape meanwhile.
     fn overdue_ms(&self, time_ms: i64) -> Option<i64> {
-        let values = self.copies.iter().filter(|_| self.joining.presumes_ends).filter_map(|copy| {
+        let values = self.copies.iter().filter_map(|copy| {
             let last = copy.within(i64::MIN, time_ms).next_back()?;
             copy.is_value(last).then(|| copy.time_ms(last))
         });
         let interval_ms = interval_near(self.copies, time_ms).unwrap_or(DEFAULT_INTERVAL_MS);
-        Some(values.max()?.saturating_add(patience_ms(interval_ms) + 1))
+        let overdue_ms = values.max()?.saturating_add(patience_ms(interval_ms) + 1);
+        (overdue_ms <= self.joining.delivered_ms?).then_some(overdue_ms)
     }
 }
 
@@ -184,8 +185,8 @@ fn interval_near(copies: &[ServerCopy], time_ms: i64) -> Option<i64> {
     })
 }
 
-/// The values of the `main` copy. The others fill its gaps, half an interval from any value.
-fn filled(copies: &[ServerCopy], main: usize) -> Vec<Pick> {
+/// The values of the `main` copy. The others fill its gaps.
+fn filled(copies: &[ServerCopy], main: usize, is_counter: bool) -> Vec<Pick> {
     let mut all: Vec<Pick> = Vec::new();
     for copy in [main].into_iter().chain((0..copies.len()).filter(|it| *it != main)) {
         let own = &copies[copy];
@@ -200,7 +201,8 @@ fn filled(copies: &[ServerCopy], main: usize) -> Vec<Pick> {
         let known_ms = Vec::from_iter([i64::MIN].into_iter().chain(known_ms).chain([i64::MAX]));
         let distances = [&known_ms[1..=all.len()], &values_ms].map(|it| it.array_windows());
         let least_ms = distances.into_iter().flatten().map(|[a, b]| b.saturating_sub(*a)).min();
-        for &[before_ms, after_ms] in known_ms.array_windows() {
+        let known = all.len();
+        for (next, &[before_ms, after_ms]) in known_ms.array_windows().enumerate() {
             let distance_ms = after_ms.saturating_sub(before_ms);
             if least_ms.is_some_and(|ms| distance_ms <= gap_ms(ms)) {
                 continue;
@@ -209,16 +211,29 @@ fn filled(copies: &[ServerCopy], main: usize) -> Vec<Pick> {
             let interval_ms = interval_near(copies, near_ms).unwrap_or(LOOKBACK_MS);
             let gap = Gap::between(before_ms, after_ms, interval_ms);
             if distance_ms > gap_ms(interval_ms) && gap.is_filled_by(&values_ms, interval_ms) {
-                let apart_ms = (interval_ms / 2).max(1);
-                let from = values_ms.partition_point(|ms| ms.saturating_sub(before_ms) < apart_ms);
-                let until =
-                    values_ms.partition_point(|ms| after_ms.saturating_sub(*ms) >= apart_ms);
-                all.extend(&values[from.min(until)..until]);
+                let before = next.checked_sub(1).map(|at| all[at]);
+                let after = (next < known).then(|| all[next]);
+                let apart =
+                    |earlier, later| are_apart(copies, [earlier, later], interval_ms, is_counter);
+                let from = values_ms.partition_point(|ms| *ms <= before_ms);
+                let until = values_ms.partition_point(|ms| *ms < after_ms);
+                all.extend(values[from..until].iter().filter(|own| {
+                    before.is_none_or(|it| apart(it, **own))
+                        && after.is_none_or(|it| apart(**own, it))
+                }));
             }
         }
         all.sort_by_key(|it| it.time_ms(copies));
     }
     all
+}
+
+/// Whether two values of different servers can both be sent. `rate` stops short of an edge that is
+/// over 1.1 intervals away, so a counter that does not fall gets the short distance instead.
+fn are_apart(copies: &[ServerCopy], both: [Pick; 2], interval_ms: i64, is_counter: bool) -> bool {
+    let [earlier, later] = both.map(|it| it.cursor(copies).number());
+    let least_ms = interval_ms / if is_counter && earlier <= later { 10 } else { 2 };
+    both[1].time_ms(copies).saturating_sub(both[0].time_ms(copies)) >= least_ms
 }
 
 /// Whether a counter falls or jumps from one server's value to the next one's, although neither

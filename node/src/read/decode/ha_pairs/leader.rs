@@ -128,7 +128,8 @@ fn value_among(seen: &[Seen<'_>]) -> Option<Pick> {
     let newest = having.clone().rev().max_by_key(|it| it.last_ms())?;
     let steady = having.clone().find(|own| {
         let interval_ms = own.interval_ms().or_else(|| having.clone().find_map(Seen::interval_ms));
-        let interval_ms = interval_ms.unwrap_or(DEFAULT_INTERVAL_MS);
+        // A guess that is too long would keep an old value, and one that is too short does no harm.
+        let interval_ms = interval_ms.unwrap_or(DELIVERY_MS);
         (own.samples.len() == 1 || own.follows_on(interval_ms))
             && newest.last_ms() - own.last_ms() <= interval_ms + interval_ms / 10
     });

@@ -32,6 +32,8 @@ use crate::read::decode::samples::{SampleSpec, has_marker, read_wanted};
 
 /// This many distances show whether a series is regular.
 const CHECKED_DISTANCES: usize = 8;
+/// Servers whose last values are this close have got equally far.
+const SIMULTANEOUS_MS: i64 = 100;
 
 /// Fills `columns` from the first server, and returns substitutes for the steps that need other
 /// samples. `elects` says that the samples without a replica label may come from several servers.
@@ -253,10 +255,12 @@ impl<'s> Seen<'s> {
     }
 
     /// The scrapes that it has missed before its first value and after its last one, within `span`.
-    fn edge_gaps(&self, span: TimeRange, interval_ms: i64) -> impl Iterator<Item = Gap> {
+    fn edge_gaps(&self, span: Span, interval_ms: i64) -> impl Iterator<Item = Gap> {
         let first_ms = self.own_ms().first().filter(|_| !self.spans_start(interval_ms));
         let before = first_ms.map(|ms| Gap { first_ms: span.start_ms, last_ms: ms - interval_ms });
-        let due_ms = self.last_ms().saturating_add(interval_ms).max(span.start_ms);
+        let is_level = span.last_ms - self.last_ms() <= SIMULTANEOUS_MS;
+        let last_ms = if is_level { span.last_ms } else { self.last_ms() };
+        let due_ms = last_ms.saturating_add(interval_ms).max(span.start_ms);
         let after = Gap { first_ms: due_ms, last_ms: span.end_ms };
         before.into_iter().chain([after]).filter(|gap| gap.first_ms <= gap.last_ms)
     }
@@ -336,12 +340,18 @@ fn choose(surveys: &[Survey<'_>], range: TimeRange, is_counter: bool, elects: bo
 }
 
 /// The part of a range in which any server has the series.
-fn span_of(seen: &[Seen<'_>], range: TimeRange, interval_ms: i64) -> TimeRange {
+#[derive(Clone, Copy)]
+struct Span {
+    start_ms: i64,
+    end_ms: i64,
+    /// The newest value of any server.
+    last_ms: i64,
+}
+
+fn span_of(seen: &[Seen<'_>], range: TimeRange, interval_ms: i64) -> Span {
     let first_ms = seen.iter().map(|it| it.values_ms()[0]).min().unwrap_or(range.start_ms);
     let last_ms = seen.iter().map(Seen::last_ms).max().unwrap_or(range.end_ms);
     let goes_on = seen.iter().any(|it| it.goes_on(range.end_ms, interval_ms.saturating_mul(2)));
-    TimeRange {
-        start_ms: first_ms.max(range.start_ms),
-        end_ms: if goes_on { range.end_ms } else { last_ms },
-    }
+    let end_ms = if goes_on { range.end_ms } else { last_ms };
+    Span { start_ms: first_ms.max(range.start_ms), end_ms, last_ms }
 }

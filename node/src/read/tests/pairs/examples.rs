@@ -150,6 +150,16 @@ fn a_range_takes_the_server_that_misses_least() {
 }
 
 #[test]
+fn a_range_stays_with_the_first_server_while_both_are_equally_late() {
+    let first = counted((0..=300).step_by(30));
+    let second = Vec::from_iter(first.iter().map(|(ms, value)| (ms + 17, value + 1.0)));
+    let stored = Stored::from([((counter(), "a"), first), ((counter(), "b"), second)]);
+    let text = "last_over_time(requests_total[2m])";
+    let found = PairNode::with(&stored, false).graph(text, 329_990, 330_030, 1);
+    assert!(found.len() == 41 && found.values().all(|it| it[""] == 1_003_000.0), "{found:?}");
+}
+
+#[test]
 fn a_change_of_the_scrape_interval_doubles_no_sample() {
     let mut stored = Stored::new();
     for (server, first_s, down_s) in [("a", 0, 3_000..3_100), ("b", 20, 3_300..3_400)] {
@@ -255,6 +265,28 @@ fn an_export_ends_a_series_whose_first_server_has_stopped_before_its_stale_marke
     let (exported, _) = node.export("info", times, Aggregate::Average);
     let times_ms = Vec::from_iter(exported.into_values().flatten().map(|it| (it.0, it.1.is_nan())));
     assert_eq!(times_ms, [(300_000, false), (330_000, false), (420_001, true)]);
+}
+
+#[test]
+fn a_rule_does_not_wait_for_a_series_that_has_ended_while_the_first_server_is_cut_off() {
+    for (later_scrapes, overdue) in [(20, 0), (12, 2)] {
+        let mut stored = Stored::new();
+        add(&mut stored, "a", 0, &"1 ".repeat(12), "");
+        add(&mut stored, "b", 12, &("1 ".repeat(11) + "!"), "");
+        stored.insert((counter(), "b"), counted((0..30 * later_scrapes).step_by(30)));
+        let found = PairNode::with(&stored, false).overdue("{__name__=~'info|req.*'}", 500_000);
+        assert_eq!(found, overdue, "{later_scrapes}");
+    }
+}
+
+#[test]
+fn a_new_series_takes_no_old_value_from_a_server_that_has_stopped() {
+    let mut stored = Stored::new();
+    stored.insert((counter(), "a"), vec![(100_000, 1.0)]);
+    stored.insert((counter(), "b"), vec![(125_000, 2.0)]);
+    let found =
+        PairNode::with(&stored, false).query("requests_total", QueryTimes::Instant(131_000));
+    assert_eq!(found[&131_000][""], 2.0);
 }
 
 #[test]

@@ -185,6 +185,23 @@ impl World {
         self.scenario == Scenario::Once && a != b
     }
 
+    /// Whether the exported counter gives its true increase elsewhere, within 1%.
+    pub(super) fn has_right_increase(&self, exported: &Stored) -> bool {
+        let (minutes, error_max) = match self.scenario {
+            // Prometheus stops at half the mean distance if an edge is further away than that and
+            // a tenth. Each filled gap shortens the mean, and these have many.
+            Scenario::FailedScrapes | Scenario::LiveEdge => (20, self.interval_ms as f64 / 1e6),
+            // The value that would avoid a long distance is not stored, or would be a reset.
+            Scenario::Once | Scenario::Disagreeing => (20, 0.01),
+            _ => (10, 0.01),
+        };
+        let text = format!("increase(requests_total[{minutes}m])");
+        let first_ms = 300_000 + minutes * 60_000;
+        let found = PairNode::with(exported, false).graph(&text, first_ms, END_MS, 1_000);
+        let errors = found.values().map(|it| (it[""] / (minutes * 600) as f64 - 1.0).abs());
+        errors.reduce(f64::max).is_some_and(|error| error < error_max)
+    }
+
     /// The samples of the two minutes up to a time, for a failed test.
     pub(super) fn before(&self, time_ms: i64) -> String {
         let each = self.sent.iter().filter_map(|((name, server), samples)| {
