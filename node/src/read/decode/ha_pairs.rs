@@ -46,6 +46,8 @@ const DEFAULT_INTERVAL_MS: i64 = 60_000;
 const DISTANCES: usize = 5;
 /// With fewer distances, their median may be a gap.
 const DISTANCES_MIN: usize = 3;
+/// Distances that differ from an interval by this much still show that interval.
+const JITTER_MS: i64 = 50;
 /// The rule holds all copies of a series in memory, and `replicaLabels[]` can give it thousands.
 pub const SERVERS_MAX: usize = 64;
 
@@ -173,7 +175,8 @@ fn median_ms(distances: impl Iterator<Item = Distance>) -> Option<i64> {
 }
 
 fn without_jitter(distance_ms: i64) -> i64 {
-    if distance_ms < 1_000 { distance_ms } else { distance_ms.saturating_add(50) / 100 * 100 }
+    let rounded_ms = distance_ms.saturating_add(JITTER_MS) / (2 * JITTER_MS) * (2 * JITTER_MS);
+    if distance_ms < 1_000 { distance_ms } else { rounded_ms }
 }
 
 /// The longest distance between two values that has no missed scrape in it.

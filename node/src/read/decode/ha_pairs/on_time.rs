@@ -7,7 +7,9 @@ use query::Columns;
 use query::queryable::Ranges;
 use storage::ChunkView;
 
-use super::{DISTANCES, DISTANCES_MIN, MARGIN_MS, ServerChunks, ServerCopy, without_jitter};
+use super::{
+    DISTANCES, DISTANCES_MIN, JITTER_MS, MARGIN_MS, ServerChunks, ServerCopy, without_jitter,
+};
 use crate::read::context::TimeRange;
 use crate::read::decode::samples::forget_hints;
 use crate::read::decode::shortcuts::regular_length;
@@ -69,20 +71,39 @@ pub(super) fn runs(copy: &ServerCopy, seen_ms: i64) -> impl Iterator<Item = Regu
             if distance_ms > seen_ms / (DISTANCES_MIN as i64 + 2) {
                 continue;
             }
-            let regular = distance_ms - distance_ms / 25..=distance_ms + distance_ms / 25;
-            let mut end = start;
-            while let length @ 1.. = regular_length(samples, end..samples.len(), regular.clone()) {
-                end += length;
-            }
+            let (end, interval_ms) = regular_end(copy, start, distance_ms);
             start = start.max(end - 1);
-            let times = &samples.timestamps[first..end];
-            if times.len() > DISTANCES {
-                let least_ms = times.array_windows().fold(i64::MAX, |ms, [a, b]| ms.min(b - a));
-                return Some(RegularRun { times, interval_ms: without_jitter(least_ms) });
+            if end - first > DISTANCES {
+                return Some(RegularRun { times: &samples.timestamps[first..end], interval_ms });
             }
         }
         None
     })
+}
+
+/// Where the values from `start` on stop being about `distance_ms` apart, and their least interval.
+fn regular_end(copy: &ServerCopy, start: usize, distance_ms: i64) -> (usize, i64) {
+    let [least_ms, most_ms] = [distance_ms - distance_ms / 25, distance_ms + distance_ms / 25];
+    let mut shortest_ms = distance_ms;
+    let mut end = start;
+    loop {
+        // Checking a lower limit is much faster than finding a minimum.
+        let usual_ms = least_ms.max(least_with_same_interval(shortest_ms));
+        let rest = end..copy.samples.len();
+        let next_ms = rest.clone().next().and_then(|at| copy.distance_ms(at));
+        match regular_length(&copy.samples, rest, usual_ms..=most_ms) {
+            0 => match next_ms.filter(|ms| (least_ms..usual_ms).contains(ms)) {
+                Some(ms) => shortest_ms = ms,
+                None => return (end, without_jitter(shortest_ms)),
+            },
+            length => end += length,
+        }
+    }
+}
+
+fn least_with_same_interval(distance_ms: i64) -> i64 {
+    let rounded_ms = without_jitter(distance_ms) - JITTER_MS;
+    if without_jitter(rounded_ms) == without_jitter(distance_ms) { rounded_ms } else { distance_ms }
 }
 
 /// The steps at which `first` may not be on time. With `is_range`, a step's whole window counts.

@@ -58,6 +58,8 @@ pub(crate) fn read_by_range(
     }
     let mut copies = vec![near];
     decode_each(&servers[1..], |it| is_seen(it, &open, ranges), &wanted, slot, &mut copies)?;
+    // A chunk is much longer than the time that these steps see.
+    copies[1..].iter_mut().for_each(|copy| *copy = seen_by(copy, &open, ranges));
     let is_counter = wanted.aggregate == Aggregate::Counter;
     let surveys = Vec::from_iter(copies.iter().map(|copy| Survey::of(copy, is_counter)));
     let mut chosen: BTreeMap<Choice, Steps> = BTreeMap::new();
