@@ -143,7 +143,8 @@ impl Race {
         }
     }
 
-    /// The standby that takes over now. A twin goes before others.
+    /// The standby that takes over now. A twin goes before others, and one that has started since
+    /// the elected server stopped gives way to one that has the scrapes in between.
     fn winner(&mut self, elected: &str, servers: &Servers, now_ms: i64) -> Option<String> {
         let of_elected = servers.get(elected);
         let elected_ms = of_elected.map(|seen| seen.newest_ms);
@@ -153,6 +154,7 @@ impl Race {
         let usual_ms = self.pauses.get(elected).map_or(0, |pauses| pauses.usual.length_ms);
         let mut before = std::mem::take(&mut self.leads);
         let mut able = Vec::new();
+        let mut has_steady = false;
         for (server, seen) in servers.iter().filter(|(server, _)| *server != elected) {
             let mut lead = before.remove(server).unwrap_or_default();
             lead.push(seen.newest_ms);
@@ -163,15 +165,20 @@ impl Race {
                 is_decisive(it, usual_ms, &lead, now_ms)
                     && (!seen.differs(now_ms) || now_ms - it.heard_ms >= GONE_MS)
             });
+            let is_steady = elected_ms.is_some_and(|ms| (lead[0]..seen.newest_ms).contains(&ms))
+                && !seen.differs(now_ms)
+                && now_ms - seen.heard_ms < OVERDUE_MS;
+            has_steady |= is_steady;
             if is_overdue || is_needed {
-                able.push((!seen.differs(now_ms), seen.newest_ms, server));
+                able.push((is_steady, !seen.differs(now_ms), seen.newest_ms, server));
             }
             self.leads.insert(server.clone(), lead);
         }
         if planted!("standby-never-takes-over") {
             return None;
         }
-        able.into_iter().max().map(|(_, _, server)| server.clone())
+        let (is_steady, _, _, server) = able.into_iter().max()?;
+        (is_steady || !has_steady).then(|| server.clone())
     }
 }
 

@@ -106,6 +106,21 @@ fn a_shard_does_not_take_over_from_one_that_restarts() {
 }
 
 #[test]
+fn a_server_that_has_just_started_gives_way_to_the_steady_standby() {
+    let mut leader = Leader::new();
+    for second in 0..120 {
+        let now_ms = START_MS + second * 1_000;
+        for (server, seconds) in [("a", 1..47), ("b", 8..120), ("c", 51..120)] {
+            if seconds.step_by(15).any(|it| it == second) {
+                leader.hear(server, now_ms);
+            }
+        }
+        leader.round(now_ms);
+    }
+    assert_eq!(leader.state.pairs()[&key()].current().server, "b");
+}
+
+#[test]
 fn the_standby_takes_over_after_ten_seconds_and_a_step() {
     for (step_s, offset_s, expected_s) in
         [(1, 0, 72), (5, 2, 78), (15, 3, 94), (15, 12, 88), (60, 3, 141)]

@@ -80,8 +80,8 @@ pub(crate) struct Standbys {
 struct Arrived {
     kept: Vec<(Server, Kept)>,
     endings: Vec<(Server, endings::Endings)>,
-    /// Set when the node begins to stop.
-    is_closed: bool,
+    /// When the node began to stop.
+    stopping_ms: Option<i64>,
 }
 
 impl Default for Standbys {

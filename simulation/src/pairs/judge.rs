@@ -20,6 +20,8 @@ const NOTICED_MS: i64 = 1_000;
 const TAKEN_OVER_MS: i64 = 15_000;
 /// The range of the rates.
 const RANGE_MS: i64 = 60_000;
+/// A server's second scrape can come after three intervals, and the next evaluation after that.
+const FIRST_RATE_MS: i64 = 3 * SCRAPE_MS + 10_000;
 
 pub fn all(history: &History, stored: &Stored) -> Result {
     history.violation.clone().map_or(Ok(()), Err)?;
@@ -221,9 +223,11 @@ impl Judge<'_> {
     fn check_stored_once(&self) -> Result {
         let until_ms = self.history.unsettled_ms.map_or(i64::MAX, |ms| ms - KEPT_MS);
         let all = self.history.samples.iter();
-        for sample in all.filter(|sample| sample.kind == Kind::Twin && sample.time_ms < until_ms) {
+        for sample in all.clone().filter(|it| it.kind == Kind::Twin && it.time_ms < until_ms) {
             if self.has_in(&sample.sent, sample) {
-                return fail("I54", format!("{sample} is stored with its replica label"));
+                let scraped = Vec::from_iter(all.filter(|it| it.series == sample.series));
+                let around = self.around(&scraped, sample.time_ms - RANGE_MS..sample.time_ms);
+                return fail("I54", format!("{sample} is stored with its replica label:{around}"));
             }
         }
         // The exemplars were read after the samples.
@@ -275,6 +279,7 @@ impl Judge<'_> {
             // Without a stale marker, a series is shown for five minutes.
             let reach_ms = if query == Query::VersionAge { 5 * RANGE_MS } else { RANGE_MS };
             if meets(&self.history.holes, time_ms - reach_ms - 2 * SCRAPE_MS..time_ms)
+                || query == Query::RecordedRate && time_ms < FIRST_RATE_MS
                 || is_rule && meets(&self.history.delays, time_ms - SCRAPE_MS..time_ms)
             {
                 continue;

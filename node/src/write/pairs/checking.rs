@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 
-use proto::SeriesId;
 use proto::maps::FixedHasher;
+use proto::{SeriesId, is_stale};
 
 use super::plan::{Lack, Tally, has_counterpart, is_foreign};
 use super::{Kept, Server};
@@ -158,7 +158,9 @@ impl Ingester {
         let mut missing = Vec::new();
         for (number, ((series, time_ms), last)) in asked.into_iter().zip(lasts).enumerate() {
             let id = request.ids[series];
-            if number < drawn && !has_counterpart(time_ms, last) {
+            // `endings` decides about the stale markers of the elected server's series.
+            let is_ending = is_only_marker(&request, series) && !is_foreign(time_ms, last);
+            if number < drawn && !is_ending && !has_counterpart(time_ms, last) {
                 check.tally.foreign += usize::from(is_foreign(time_ms, last));
                 missing.push(id);
             }
@@ -227,6 +229,10 @@ fn spread(length: usize, count_max: usize, seed: i64) -> impl Iterator<Item = us
     let count = length.min(count_max);
     let start = FixedHasher::default().hash_one(seed) as usize % length.max(1);
     (0..count).map(move |number| (start + number * length / count) % length)
+}
+
+fn is_only_marker(request: &Request, series: usize) -> bool {
+    matches!(request.samples_of(series).1, [value] if is_stale(*value))
 }
 
 fn target_of(request: &Request, series: usize) -> String {

@@ -44,7 +44,7 @@ impl Ingester {
     /// Stores the kept requests that may still be needed, before the node stops. Meanwhile it goes
     /// on storing the elected servers, which should pass them within seconds.
     pub(crate) async fn finish_standbys(&self) {
-        self.router.standbys().arrived.lock().is_closed = true;
+        self.router.standbys().arrived.lock().stopping_ms = Some(self.now_ms());
         let finishing = async {
             let deadline = Instant::now() + STOP_WAIT;
             self.work_off_standbys().await;
@@ -110,12 +110,11 @@ impl Ingester {
     pub(super) fn standing(&self, server: &Server) -> Standing {
         let cluster = self.routing.cluster();
         let servers = cluster.servers_of(&server.pair);
-        Standing::of(
-            cluster.state().pairs().get(&server.pair),
-            &servers,
-            &server.name,
-            self.now_ms(),
-        )
+        let state = cluster.state();
+        let mut standing =
+            Standing::of(state.pairs().get(&server.pair), &servers, &server.name, self.now_ms());
+        standing.stopping_ms = self.router.standbys().arrived.lock().stopping_ms;
+        standing
     }
 
     pub(super) fn report(&self, server: &Server, change: impl FnOnce(&mut Sighting)) {

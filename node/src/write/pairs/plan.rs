@@ -106,6 +106,12 @@ impl Floor {
         let end_ms = time_ms + 1;
         Floor { values_ms: end_ms.max(time_ms + margin_ms), markers_ms: end_ms - early_ms, end_ms }
     }
+
+    /// For a series whose last sample is a stale marker, which may be a standby's and follow a gap.
+    pub fn or_after_value(self, value: LastSample) -> Floor {
+        let values_ms = self.values_ms.min(Floor::after(value).values_ms);
+        Floor { values_ms, markers_ms: self.markers_ms.min(values_ms), ..self }
+    }
 }
 
 /// Whether the elected server has scraped a series around the time of a standby's sample. `last`
@@ -200,8 +206,10 @@ pub(super) struct Standing {
     pub elected_ms: i64,
     pub differs: bool,
     is_closed: bool,
-    /// Whether the elected server seems to have stopped, so that this one may soon take over.
-    is_ahead: bool,
+    /// When the elected server's last request arrived.
+    heard_ms: i64,
+    /// When this node began to stop.
+    pub stopping_ms: Option<i64>,
 }
 
 impl Standing {
@@ -212,11 +220,14 @@ impl Standing {
 
     pub fn of(pair: Option<&Pair>, servers: &Servers, server: &str, now_ms: i64) -> Standing {
         let Some(pair) = pair else { return Standing::default() };
-        let elected_ms = servers.get(&pair.current().server).map_or(0, |seen| seen.newest_ms);
-        let is_closed = pair.successor().is_some();
-        let differs = servers.get(server).is_some_and(|own| own.differs(now_ms));
-        let is_ahead = servers.get(server).is_some_and(|it| it.newest_ms > elected_ms + OVERDUE_MS);
-        Standing { elected_ms, differs, is_closed, is_ahead }
+        let elected = servers.get(&pair.current().server);
+        Standing {
+            elected_ms: elected.map_or(0, |seen| seen.newest_ms),
+            differs: servers.get(server).is_some_and(|own| own.differs(now_ms)),
+            is_closed: pair.successor().is_some(),
+            heard_ms: elected.map_or(0, |seen| seen.heard_ms),
+            stopping_ms: None,
+        }
     }
 }
 
@@ -254,7 +265,10 @@ pub(super) enum Step {
 impl Waiting {
     /// Whether a switch may yet need them. A node that stops first waits for that to end.
     pub fn is_open(self, standing: Standing) -> bool {
-        let is_ahead = self.newest_ms > standing.elected_ms;
+        // A server that has just died may have sent only a part of its last scrapes.
+        let may_be_dead = standing.stopping_ms > Some(standing.heard_ms);
+        let unsent_ms = if may_be_dead { STANDBY_KEPT_MS } else { 0 };
+        let is_ahead = self.newest_ms > standing.elected_ms - unsent_ms;
         !self.is_stored && (self.route != Route::Standby || standing.is_closed || is_ahead)
     }
 
@@ -267,12 +281,10 @@ impl Waiting {
         if self.route != Route::Standby {
             return Step::Store(self.route);
         }
-        let passed_ms = standing.elected_ms - self.newest_ms - STANDBY_KEPT_MS;
-        // A server that has stopped may have sent only a part of its last scrapes.
-        let may_be_needed = self.is_open(standing) || standing.is_ahead && passed_ms < 0;
-        if !self.is_stored && standing.differs || is_stopping && may_be_needed {
+        if !self.is_stored && standing.differs || is_stopping && self.is_open(standing) {
             return Step::Store(Route::Labeled);
         }
+        let passed_ms = standing.elected_ms - self.newest_ms - STANDBY_KEPT_MS;
         let ripe_for_ms = passed_ms.max(self.age_ms - KEPT_MS_MAX);
         if !is_stopping && (ripe_for_ms < 0 || standing.is_closed) {
             return Step::Wait;

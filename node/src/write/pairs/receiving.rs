@@ -50,7 +50,7 @@ impl Ingester {
         }
         let mut arrived = self.router.standbys().arrived.lock();
         if kept.iter().any(|(_, own)| !own.is_stored) {
-            if arrived.is_closed {
+            if arrived.stopping_ms.is_some() {
                 return Err(Unavailable::NotReady("the node is stopping".to_owned()).into());
             }
             written.copies = 0;

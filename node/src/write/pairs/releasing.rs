@@ -3,7 +3,7 @@
 use proto::{KeyedMap, SeriesId, TenantName};
 use tokio::time::Instant;
 
-use super::filter::Release;
+use super::filter::{Release, SERVERS_MAX};
 use super::plan::{Floor, Route};
 use super::{Kept, PairFilter, Protocol, Server};
 use crate::tenants::limits::TenantLimits;
@@ -36,29 +36,57 @@ impl Ingester {
             Route::Elected => {}
             Route::After(_) if journal::planted!("terms-overlap") => {}
             Route::After(until_ms) => {
-                let request = self.read_unlabeled(server, kept).await?.request;
-                let asked = Vec::from_iter((0..request.series()).map(|at| (at, until_ms)));
-                let lasts = self.router.last_samples(&request, &asked, Reading::First).await?;
-                let shortest_ms = lasts.iter().filter_map(|last| (*last)?.interval_ms).min();
-                self.report(server, |seen| seen.interval_ms = shortest_ms.unwrap_or(0));
-                let longest_ms = lasts.iter().filter_map(|last| (*last)?.interval_ms).max();
-                let of_new =
-                    longest_ms.map_or(Floor::NONE, |ms| Floor::of_new_series(until_ms, ms));
-                let mut new = Vec::new();
-                for (id, last) in request.ids.iter().zip(lasts) {
-                    let last = last.filter(|last| last.time_ms <= until_ms);
-                    release.floors.insert(*id, last.map_or(of_new, Floor::after));
-                    new.extend(last.is_none().then_some(*id));
-                }
-                if !new.is_empty() && kept.times.from_ms < of_new.values_ms {
-                    let mut early = kept.clone();
-                    early.times.to_ms = early.times.to_ms.min(of_new.values_ms - 1);
-                    self.release_some(server, &early, new).await?;
-                }
+                release.floors = self.take_over(server, kept, until_ms).await?
             }
         }
         let built = self.read_again(server, kept, release, limited).await?;
         self.store(built).await
+    }
+
+    /// Finds from when each series takes the samples of a server that has taken over. Earlier ones
+    /// of a series that the last server has never had are stored with their label.
+    async fn take_over(
+        &self,
+        server: &Server,
+        kept: &Kept,
+        until_ms: i64,
+    ) -> Result<KeyedMap<SeriesId, Floor>, WriteError> {
+        let request = self.read_unlabeled(server, kept).await?.request;
+        let asked = Vec::from_iter((0..request.series()).map(|at| (at, until_ms)));
+        let lasts = self.router.last_samples(&request, &asked, Reading::First).await?;
+        let intervals_ms = lasts.iter().filter_map(|last| (*last)?.interval_ms);
+        self.report(server, |seen| seen.interval_ms = intervals_ms.clone().min().unwrap_or(0));
+        let of_new =
+            intervals_ms.max().map_or(Floor::NONE, |ms| Floor::of_new_series(until_ms, ms));
+        let mut floors = KeyedMap::default();
+        let mut new = Vec::new();
+        let mut ended = Vec::new();
+        for (at, (id, last)) in request.ids.iter().zip(lasts).enumerate() {
+            let last = last.filter(|last| last.time_ms <= until_ms);
+            floors.insert(*id, last.map_or(of_new, Floor::after));
+            new.extend(last.is_none().then_some(*id));
+            ended.extend(last.filter(|it| it.is_marker).map(|it| (at, it.time_ms - 1)));
+        }
+        // Each standby may have added a marker.
+        for _ in 1..SERVERS_MAX {
+            let earlier = self.router.last_samples(&request, &ended, Reading::First).await?;
+            for ((at, until_ms), last) in std::mem::take(&mut ended).into_iter().zip(earlier) {
+                match (last.filter(|it| it.time_ms <= until_ms), floors.get_mut(&request.ids[at])) {
+                    (Some(last), _) if last.is_marker => ended.push((at, last.time_ms - 1)),
+                    (Some(value), Some(floor)) => *floor = floor.or_after_value(value),
+                    _ => {}
+                }
+            }
+            if ended.is_empty() {
+                break;
+            }
+        }
+        if !new.is_empty() && kept.times.from_ms < of_new.values_ms {
+            let mut early = kept.clone();
+            early.times.to_ms = early.times.to_ms.min(of_new.values_ms - 1);
+            self.release_some(server, &early, new).await?;
+        }
+        Ok(floors)
     }
 
     /// Stores some series with their label. The IDs are those without it.

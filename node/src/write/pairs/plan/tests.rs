@@ -51,6 +51,13 @@ fn a_series_goes_on_a_third_of_an_interval_after_its_last_sample() {
 }
 
 #[test]
+fn a_successor_fills_the_gap_before_a_stale_marker() {
+    let marker = Floor::after(LastSample::new(140_000, Some(40_000)));
+    let floor = marker.or_after_value(LastSample::new(100_000, Some(15_000)));
+    assert_eq!(floor, Floor { values_ms: 105_000, markers_ms: 105_000, end_ms: 140_001 });
+}
+
+#[test]
 fn a_sample_has_a_counterpart_unless_the_series_is_overdue() {
     for (last, expected) in [
         (None, false),
@@ -144,8 +151,8 @@ fn only_a_check_discards_samples_that_are_not_stored() {
         (kept, closed, Haste::None, Step::Wait),
         (kept, past(0), Haste::Stopping, due),
         (kept, past(-1), Haste::Stopping, Step::Store(Labeled)),
-        (kept, Standing { is_ahead: true, ..past(7) }, Haste::Stopping, Step::Store(Labeled)),
-        (kept, Standing { is_ahead: true, ..past(70) }, Haste::Stopping, due),
+        (kept, Standing { stopping_ms: Some(1), ..past(7) }, Haste::Stopping, Step::Store(Labeled)),
+        (kept, Standing { stopping_ms: Some(1), ..past(70) }, Haste::Stopping, due),
         (kept, closed, Haste::Stopping, Step::Store(Labeled)),
         (kept, differing, Haste::None, Step::Store(Labeled)),
         (stored, differing, Haste::None, due),
