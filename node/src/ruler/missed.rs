@@ -7,13 +7,11 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::read::late::{AROUND_MS, DueTimes, Punctuality};
+use crate::read::late::{AROUND_MS, DueTimes, Punctuality, REORDERED_MS_MAX};
 
 /// Samples of a healthy sender can take this long: a slow scrape or an exporter's own timestamps,
 /// and then the sender's queue.
 pub(super) const USUAL_DELAY_MS: i64 = 30_000;
-/// The first samples of an HA pair after an outage can arrive out of order by so much.
-const REORDERED_MS_MAX: i64 = 10_000;
 /// Most series that one evaluation adds. Those of one sender return together.
 const ADDED_MAX: usize = 8;
 const WATCHED_MAX: usize = 1_024;

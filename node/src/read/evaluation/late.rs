@@ -27,6 +27,8 @@ pub(crate) const AROUND_MS: i64 = 5 * 60_000;
 const NAMED_MAX: usize = 1 << 16;
 /// Senders retry a request within this time, so an older gap is permanent.
 const RETRY_MS_MAX: i64 = 60_000;
+/// The first samples of an HA pair after an outage can arrive out of order by so much.
+pub(crate) const REORDERED_MS_MAX: i64 = 10_000;
 /// Scrapes are early by up to this much.
 const JITTER_MS: i64 = 100;
 
@@ -77,7 +79,7 @@ pub(crate) struct Punctuality {
     /// The series that are overdue, except in selectors with a long offset.
     pub missing: DueTimes,
     /// The watched series that have returned, with the time of their next value, or `None` if they
-    /// ended with a stale marker.
+    /// can have no backlog: they ended with a stale marker, or another server has filled in.
     pub returned: BTreeMap<u64, Option<i64>>,
     /// The series that lack samples at the query's time, but have later ones.
     pub outages: BTreeMap<u64, Range<i64>>,
@@ -90,6 +92,8 @@ pub(crate) struct Punctuality {
     /// Whether such a gap extends past the selector's end. Replicas are read at different moments,
     /// so a read may see one write request and miss the one before it.
     pub has_gap: bool,
+    /// Whether other nodes have run pieces of the query. Only some may have seen a write.
+    pub has_pieces: bool,
     /// Whether too few sources responded.
     pub is_partial: bool,
 }
@@ -128,6 +132,8 @@ pub(crate) struct Evidence {
     values: usize,
     gap_ms: Option<i64>,
     has_gap: bool,
+    #[serde(skip)]
+    has_pieces: bool,
     /// Set if the series are of several tenants, which share no sender.
     #[serde(skip)]
     pub tenant_label: Option<String>,
@@ -189,6 +195,9 @@ impl Evidence {
             // A lone further sample of an ended series comes from the HA pair's other server.
             let is_old = due_ms.is_some() || columns.len() == 1 && end_ms - last_ms > AROUND_MS / 2;
             let has_ended = value_ms == Some(last_ms) && is_old;
+            // A value within the same interval comes from that server too. No scrape is missing.
+            let same_ms = REORDERED_MS_MAX..interval_ms(columns, at).unwrap_or(0) - JITTER_MS;
+            let value_ms = value_ms.filter(|ms| !same_ms.contains(&(ms - missed_ms)));
             self.returned.extend((!has_ended).then_some((*hash, value_ms)));
         }
         if rule.own.contains(metric) {
@@ -229,6 +238,7 @@ impl Evidence {
         self.values += other.values;
         self.gap_ms = self.gap_ms.max(other.gap_ms);
         self.has_gap |= other.has_gap;
+        self.has_pieces = true;
         self.senders.merge(other.senders);
         if let Some(labels) = &other.unnamed {
             keep_shared(&mut self.unnamed, labels.iter().map(|(name, value)| (&**name, &**value)));
@@ -265,6 +275,7 @@ impl Evidence {
             values,
             gap_ms,
             has_gap,
+            has_pieces,
             ..
         } = self;
         let missing = silent.iter().filter_map(|it| Some((it.hash?, it.due_ms))).collect();
@@ -279,6 +290,7 @@ impl Evidence {
             values,
             gap_ms,
             has_gap,
+            has_pieces,
             is_partial,
         }
     }
@@ -372,10 +384,10 @@ pub(crate) fn due_ms(columns: &Columns) -> Option<i64> {
 }
 
 /// The median of the three intervals before a sample. One of them may be a gap, or a switch to the
-/// other server of an HA pair.
+/// other server of an HA pair. The stale markers of a pair can come at any distance.
 pub(crate) fn interval_ms(columns: &Columns, at: usize) -> Option<i64> {
     let Columns { timestamps, values, .. } = columns;
-    let mut before = (0..at).rev().filter(|at| !is_stale(values[*at]));
+    let mut before = (0..at).rev().filter(|at| !is_stale(values[*at]) && !is_stale(values[at + 1]));
     let mut latest = [(); 3].map(|()| before.next().map(|i| timestamps[i + 1] - timestamps[i]));
     latest.sort_unstable();
     latest[1].or(latest[2])

@@ -25,6 +25,7 @@ impl TenantSource<'_> {
         let terms = self.terms(time_ms);
         let mut waited_ms = 0;
         let mut has_seen_gap = false;
+        let mut has_seen_arrival = false;
         // The replies after this one belong to the next rules.
         let mut asked = self.ahead.lock().pop_front();
         loop {
@@ -45,6 +46,11 @@ impl TenantSource<'_> {
             }
             // A second read sees all that was acknowledged before the samples after the gap.
             if found.1.has_gap && !std::mem::replace(&mut has_seen_gap, true) {
+                continue;
+            }
+            // The write that ends a wait may still be on its way to the nodes of other pieces.
+            let has_arrived = waited_ms > 0 && found.1.has_pieces && found.1.due_ms().is_none();
+            if has_arrived && !std::mem::replace(&mut has_seen_arrival, true) {
                 continue;
             }
             let read_ms = now_ms - millis(began.elapsed());

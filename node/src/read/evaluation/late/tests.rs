@@ -124,3 +124,16 @@ async fn each_of_many_late_series_has_its_labels_and_its_lag() {
     let seventh = late.series.iter().find(|(labels, _)| labels.get("instance") == Some("7"));
     assert_eq!(seventh.unwrap().1, 44_993);
 }
+
+#[test]
+fn a_value_of_the_other_server_leaves_no_gap_for_a_backlog_to_fill() {
+    for (next_s, expected) in [(87, None), (90, Some(90_000))] {
+        let mut columns = Columns::default();
+        [15, 30, 45, 60, next_s, next_s + 15].iter().for_each(|s| columns.push(s * 1_000, 1.0));
+        let watched = Arc::new([(hash_of([].into_iter()), 75_000)].into());
+        let rule = RuleRead { time_ms: 100_000, watched, ..RuleRead::default() };
+        let mut evidence = Evidence::default();
+        evidence.add_series(&[], &Interner::default(), &columns, 100_000, &rule);
+        assert_eq!(Vec::from_iter(evidence.returned.into_values()), [expected]);
+    }
+}
