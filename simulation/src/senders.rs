@@ -56,6 +56,7 @@ fn execute(mut random: Random, trace: &SharedTrace) -> Result<(), SimulationErro
     let healthy = random.index(servers);
     let sends_up = random.percent(70);
     let writes = WriteLock::default();
+    let mut scraped = Vec::new();
     for number in 0..servers {
         let server = match number == healthy {
             true => Server { failures_percent: 0, outage: 0..0, sends_up },
@@ -63,6 +64,7 @@ fn execute(mut random: Random, trace: &SharedTrace) -> Result<(), SimulationErro
         };
         let name = format!("prometheus-{number}");
         let scrapes = server.scrapes(&targets, &mut random);
+        scraped.push(scrapes.clone());
         fleet.sim.client(name.clone(), send(name, scrapes, writes.clone(), trace.clone()));
     }
     let cut_ms = random.between(CALM_MS, CALM_MS + 20_000);
@@ -73,7 +75,7 @@ fn execute(mut random: Random, trace: &SharedTrace) -> Result<(), SimulationErro
 
     let outcome = Rc::new(RefCell::new(None));
     let reported = outcome.clone();
-    let judge = Judge { targets, random, writes, trace: trace.clone() };
+    let judge = Judge { targets, scraped, random, writes, trace: trace.clone() };
     fleet.sim.client("reader", async move {
         reported.replace(Some(judge.run().await));
         Ok(())

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::script::{CALM_MS, END_MS, RATE, SCRAPE_MS, TARGETS, Target};
+use super::script::{CALM_MS, END_MS, RATE, SCRAPE_MS, Scrape, TARGETS, Target};
 use super::{LIMIT, NODES, WriteLock, sleep_until};
 use crate::error::SimulationError;
 use crate::random::Random;
@@ -31,6 +31,8 @@ const ALERT_AGE_S_MAX: f64 = 25.0;
 
 pub struct Judge {
     pub targets: Vec<Target>,
+    /// By each server of the pair.
+    pub scraped: Vec<Vec<Scrape>>,
     pub random: Random,
     pub writes: WriteLock,
     pub trace: SharedTrace,
@@ -69,15 +71,15 @@ impl Judge {
     /// I45 and I46: a target has exactly one version, since one of the servers is healthy.
     async fn check_versions(&mut self, query: &str, times: RangeInclusive<i64>) -> Result<()> {
         let points = self.points(query, 0..=TARGETS - 1, times).await?;
-        check("I45", query, &points, |point| point.value <= Some(1.0))?;
-        check("I46", query, &points, |point| point.value.is_some())
+        self.check("I45", query, &points, |point| point.value <= Some(1.0))?;
+        self.check("I46", query, &points, |point| point.value.is_some())
     }
 
     /// I47: changing servers changes no rate. A reset loses the increase since the last scrape.
     async fn check_rates(&mut self, times: RangeInclusive<i64>) -> Result<()> {
         let query = "rate(requests_total[1m])";
         let points = self.points(query, 0..=TARGETS - 1, times).await?;
-        check("I47", query, &points, |point| {
+        self.check("I47", query, &points, |point| {
             let window = point.time_ms - 60_000 - SCRAPE_MS..point.time_ms + 1;
             let has_reset = self.targets[point.target].restarts_in(window) > 0;
             let least = if has_reset { 0.0 } else { 0.99 * RATE };
@@ -89,14 +91,18 @@ impl Judge {
     async fn check_alert(&mut self, now_ms: i64) -> Result<()> {
         let query = "time() - timestamp(ALERTS)";
         let points = self.points(query, TARGETS..=TARGETS, now_ms..=now_ms).await?;
-        check("I48", query, &points, |point| point.value.is_some_and(|age| age <= ALERT_AGE_S_MAX))
+        self.check("I48", query, &points, |point| {
+            point.value.is_some_and(|age| age <= ALERT_AGE_S_MAX)
+        })
     }
 
     /// I48: every recorded value is there, and is that of complete data.
     async fn check_backlog(&mut self, times: RangeInclusive<i64>) -> Result<()> {
         let query = "last_over_time(orders[10s])";
         let points = self.points(query, TARGETS..=TARGETS, times).await?;
-        check("I48", query, &points, |point| point.value.is_some_and(|it| (it - RATE).abs() < 1e-6))
+        self.check("I48", query, &points, |point| {
+            point.value.is_some_and(|it| (it - RATE).abs() < 1e-6)
+        })
     }
 
     /// The sum of each target's series at each second. The single server has all other series.
@@ -123,16 +129,25 @@ impl Judge {
             .map(|key| Point { target: key.0, time_ms: key.1, value: sums.remove(&key) })
             .collect())
     }
-}
 
-fn check(
-    invariant: &'static str,
-    query: &str,
-    points: &[Point],
-    holds: impl Fn(&Point) -> bool,
-) -> Result<()> {
-    match points.iter().find(|point| !holds(point)) {
-        Some(point) => Err(SimulationError::violation(invariant, format!("{query}: {point:?}"))),
-        None => Ok(()),
+    fn check(
+        &self,
+        invariant: &'static str,
+        query: &str,
+        points: &[Point],
+        holds: impl Fn(&Point) -> bool,
+    ) -> Result<()> {
+        let Some(point) = points.iter().find(|point| !holds(point)) else { return Ok(()) };
+        let mut evidence = format!("{query}: {point:?}");
+        let near = point.time_ms - 6 * SCRAPE_MS..=point.time_ms;
+        for (server, own) in self.scraped.iter().enumerate() {
+            for it in
+                own.iter().filter(|it| it.target == point.target && near.contains(&it.time_ms))
+            {
+                let Scrape { time_ms, sent_ms, samples, .. } = it;
+                evidence += &format!("\n  {server} at {time_ms}, sent at {sent_ms}: {samples:?}");
+            }
+        }
+        Err(SimulationError::violation(invariant, evidence))
     }
 }

@@ -18,6 +18,7 @@ pub const RATE: f64 = 10.0;
 /// Values by metric and by the label `version`, which may be empty.
 type Samples = BTreeMap<(&'static str, String), f64>;
 
+#[derive(Clone)]
 pub struct Scrape {
     pub time_ms: i64,
     pub sent_ms: i64,

@@ -101,7 +101,7 @@ impl PairNode {
         self.query(text, QueryTimes::Range { start_ms, end_ms, step_ms })
     }
 
-    /// How many series a rule would wait for.
+    /// How many series a rule would wait for, or watch for a backlog.
     fn overdue(&self, text: &str, time_ms: i64) -> usize {
         let batch = RuleBatch {
             group: String::new(),
@@ -117,7 +117,8 @@ impl PairNode {
             let running = self.0.admit(self.0.options(TenantScope::All)).await.unwrap();
             running.evaluate_batch(batch).await
         });
-        replies.remove(0).found.unwrap().1.missing.len()
+        let (_, found) = replies.remove(0).found.unwrap();
+        found.missing.len() + found.outages.len()
     }
 
     /// What an export of a metric has, and its warnings.

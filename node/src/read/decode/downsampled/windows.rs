@@ -19,6 +19,8 @@ use crate::read::decode::shortcuts::run_length_max;
 
 /// If the query covers only part of a window, a copy with this fraction of the samples is full.
 const FULL_SHARE_MIN: f64 = 0.9;
+/// How many windows apart the servers of a pair may take turns in having one more sample.
+const TURN_WINDOWS_MAX: i64 = 12;
 /// Sums of the same samples differ by rounding.
 const SUM_TOLERANCE: f64 = 1e-9;
 
@@ -84,6 +86,12 @@ impl WindowChoice<'_> {
                 chosen.shares.append(&mut shares);
                 continue;
             }
+            for at in 0..shares.len() {
+                let (own, later) = shares[at..].split_first_mut().expect("it has this share");
+                let mut fuller = later.iter().filter(|it| it.count == own.count + 1);
+                own.count +=
+                    u64::from(fuller.any(|it| self.take_turns(own.source, it.source, window)));
+            }
             let count_min = self.count_min(&shares);
             shares.sort_by_key(|share| {
                 let resolution_ms = self.sources[share.source].resolution_ms;
@@ -133,10 +141,15 @@ impl WindowChoice<'_> {
         length: usize,
         out: &mut Vec<WindowShare>,
     ) {
-        let merit = |of: &WindowCursor<'_>, later| {
-            (self.strength(of.source.values.values[of.at + later]), of.count(later))
+        let best = |later| {
+            let [own, other] = both.map(|it| self.strength(it.source.values.values[it.at + later]));
+            let window = both[0].window.unwrap_or_default() + later as i64;
+            let more = both[1].count(later) - both[0].count(later);
+            let is_fuller = || {
+                more > 1.0 || more > 0.0 && !self.take_turns(both[0].number, both[1].number, window)
+            };
+            usize::from(other > own || other == own && is_fuller())
         };
-        let best = |later| usize::from(merit(both[1], later) > merit(both[0], later));
         let mut start = 0;
         while start < length {
             let server = best(start);
@@ -144,6 +157,18 @@ impl WindowChoice<'_> {
             out.push(both[server].regular_share(start..end));
             start = end;
         }
+    }
+
+    /// Whether the first of two servers has one more sample in a nearby window. If the scrape
+    /// interval does not divide a window, they take turns, and the fuller ones add up to too many.
+    fn take_turns(&self, first: usize, second: usize, window: i64) -> bool {
+        let both = [first, second].map(|at| &self.sources[at]);
+        let mut near = (1..=TURN_WINDOWS_MAX).flat_map(|it| [window - it, window + it]);
+        both[0].replica != both[1].replica
+            && near.any(|window| {
+                let [own, other] = both.map(|it| it.count_in(window, self.window_ms));
+                own == other + 1 && other > 0
+            })
     }
 
     /// Chooses the share for a counter, whose increase does not depend on the number of samples.

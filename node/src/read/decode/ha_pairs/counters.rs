@@ -161,6 +161,11 @@ impl<'c> PairCounter<'c> {
         let resolution_ms = new.cursor.samples.resolution_ms(new.cursor.at);
         let since_ms = old.time_ms.saturating_sub(LAG_MS_MAX.max(resolution_ms));
         let Some(base) = new.earlier(since_ms).find(|base| base.time_ms <= old.time_ms) else {
+            // Downsampled totals include each server's own resets, so a difference lasts.
+            let earlier = new.earlier(i64::MIN).find(|base| base.time_ms <= old.time_ms);
+            if let Some(base) = earlier.filter(|_| new.is_downsampled() && self.is_shifted()) {
+                return interpolated(old, base, new);
+            }
             // There is no value to compare with. A reset starts near 0, a lag near the old value.
             let is_reset = new.value < old.value / 2.0 && !old.is_downsampled();
             return if is_reset { CounterStep::Reset } else { at_least_level(old, new) };
@@ -183,10 +188,7 @@ impl<'c> PairCounter<'c> {
             }
             _ => {}
         }
-        // The servers disagree, so interpolate the increase from the new server's own values.
-        let share =
-            new.time_ms.abs_diff(old.time_ms) as f64 / new.time_ms.abs_diff(base.time_ms) as f64;
-        CounterStep::Increase((new.value - base.value) * share)
+        interpolated(old, base, new)
     }
 
     fn float(&mut self, old: f64, new: f64, step: &CounterStep) -> f64 {
@@ -262,6 +264,13 @@ fn counterpart(old: ServerValue<'_>, new: ServerValue<'_>) -> Option<Arc<FloatHi
     histogram.add(old.histogram()?).ok()?;
     histogram.subtract(old_base?).ok()?;
     (histogram.count <= new.value).then(|| Arc::new(histogram))
+}
+
+/// The step for servers that disagree: a share of the new server's own increase since `base`.
+fn interpolated(old: ServerValue<'_>, base: ServerValue<'_>, new: ServerValue<'_>) -> CounterStep {
+    let share =
+        new.time_ms.abs_diff(old.time_ms) as f64 / new.time_ms.abs_diff(base.time_ms) as f64;
+    CounterStep::Increase((new.value - base.value).max(0.0) * share)
 }
 
 /// The step for a switch without a reset and with an unknown increase: the result must not fall.

@@ -71,7 +71,9 @@ pub(crate) fn read_joined(
     let mut copies = vec![first];
     decode_each(&servers[1..], |_| true, &around, slot, &mut copies)?;
     let main = joining.is_one_range.then(|| only_copy_for(&copies, wanted.times));
-    let is_counter = joining.is_named_counter || wanted.aggregate == Aggregate::Counter;
+    let is_counter = joining.is_named_counter
+        || wanted.aggregate == Aggregate::Counter
+        || copies.iter().any(|it| (0..it.samples.len()).any(|at| counts_observations(it, at)));
     let picks = filled(&copies, main.flatten().unwrap_or(0), is_counter);
     let alone = Alone::of(&copies);
     let ends = Ends { copies: &copies, group: joining.group.unwrap_or(&alone), joining };
@@ -116,6 +118,14 @@ pub(crate) fn read_joined(
     });
     Ok(wanted.aggregate != Aggregate::Counter
         && changes.any(|[old, new]| disagree(&copies, *old, *new, joining.is_named_counter)))
+}
+
+/// Whether a sample is a native histogram, and no gauge.
+fn counts_observations(copy: &ServerCopy, at: usize) -> bool {
+    copy.samples
+        .histograms
+        .get(at)
+        .is_some_and(|it| it.counter_reset_hint != CounterResetHint::Gauge)
 }
 
 fn value_at(copies: &[ServerCopy], time_ms: i64) -> Option<Pick> {
@@ -247,14 +257,17 @@ fn disagree(copies: &[ServerCopy], old: Pick, new: Pick, is_named_counter: bool)
         Vec::from_iter(values.map(|it| (it.time_ms(copies), it.cursor(copies).number())))
     });
     let both = [&before, &after];
-    let histogram = copies[old.copy].samples.histograms.get(old.at);
     let is_counter = is_named_counter
-        || histogram.is_some_and(|it| it.counter_reset_hint != CounterResetHint::Gauge)
+        || counts_observations(&copies[old.copy], old.at)
         || before.len() > RISES_MIN && both.iter().all(|it| it.is_sorted_by(|a, b| a.1 < b.1));
     let [old_value, new_value] = [old, new].map(|it| it.cursor(copies).number());
     let (first_ms, first_value) = after[0];
     // Without an earlier value of the new server, a deep fall is a real reset.
     let falls = new_value < old_value && (first_ms <= old_ms || new_value >= old_value / 2.0);
     let jumps = first_ms < old_ms - DEFAULT_INTERVAL_MS && first_value > old_value * 1.01;
-    is_counter && both.iter().all(|it| it.is_sorted_by_key(|it| it.1)) && (falls || jumps)
+    let mut later = (old.at + 1..copies[old.copy].samples.len()).map(|at| Pick { at, ..old });
+    let next = later.find(|it| copies[it.copy].is_value(it.at));
+    let is_reset = next.is_some_and(|it| it.cursor(copies).number() < old_value)
+        || both.iter().any(|it| !it.is_sorted_by_key(|it| it.1));
+    is_counter && !is_reset && (falls || jumps)
 }

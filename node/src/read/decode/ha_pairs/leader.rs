@@ -83,8 +83,7 @@ pub(super) fn patience_ms(interval_ms: i64) -> i64 {
 
 /// Whether all servers of the group have a current value of the series.
 pub(super) fn is_unanimous(copies: &[ServerCopy], group: &dyn Group, step: Step) -> bool {
-    let having = (0..copies.len()).filter_map(|copy| Seen::of(copies, copy, step));
-    having.filter(Seen::has_value).count() == group.servers().len()
+    seen_at(copies, step).iter().filter(|it| it.has_value()).count() == group.servers().len()
 }
 
 /// The sample that a step shows of a series.
@@ -93,7 +92,7 @@ pub(super) fn shown(
     group: &dyn Group,
     step: Step,
 ) -> Result<Option<Pick>, ReadError> {
-    let seen = Vec::from_iter((0..copies.len()).filter_map(|copy| Seen::of(copies, copy, step)));
+    let seen = seen_at(copies, step);
     let Some(value) = value_among(&seen) else { return Ok(None) };
     if planted!("any-marker-ends-a-pair") && seen.iter().any(|it| it.is_current && !it.has_value())
     {
@@ -112,7 +111,7 @@ pub(super) fn is_replaced(
     group: &dyn Group,
     step: Step,
 ) -> Result<bool, ReadError> {
-    let seen = Vec::from_iter((0..copies.len()).filter_map(|copy| Seen::of(copies, copy, step)));
+    let seen = seen_at(copies, step);
     let scrapes = group.scrapes_at(step.now_ms)?;
     let ranking = Ranking::of(&scrapes, &seen, step);
     let now_ms = step.now_ms;
@@ -127,14 +126,22 @@ fn value_among(seen: &[Seen<'_>]) -> Option<Pick> {
     let having = seen.iter().filter(|it| it.has_value());
     let newest = having.clone().rev().max_by_key(|it| it.last_ms())?;
     let steady = having.clone().find(|own| {
-        let interval_ms = own.interval_ms().or_else(|| having.clone().find_map(Seen::interval_ms));
         // A guess that is too long would keep an old value, and one that is too short does no harm.
-        let interval_ms = interval_ms.unwrap_or(DELIVERY_MS);
+        let interval_ms = own.interval_among(seen).unwrap_or(DELIVERY_MS);
         (own.samples.len() == 1 || own.follows_on(interval_ms))
-            && newest.last_ms() - own.last_ms() <= interval_ms + interval_ms / 10
+            && newest.last_ms() - own.last_ms() < interval_ms
     });
     let Seen { number, samples, .. } = steady.unwrap_or(newest);
     Some(Pick { copy: *number, at: samples.end - 1 })
+}
+
+/// What a step sees of each copy. A value that has ended stays so when its series returns.
+fn seen_at(copies: &[ServerCopy], step: Step) -> Vec<Seen<'_>> {
+    let mut seen = Vec::from_iter((0..copies.len()).filter_map(|it| Seen::of(copies, it, step)));
+    for at in 0..seen.len() {
+        seen[at].is_current &= !(seen[at].has_value() && seen[at].is_superseded(&seen));
+    }
+    seen
 }
 
 /// What a step sees of one server's copy of a series.
@@ -171,6 +178,26 @@ impl<'c> Seen<'c> {
     fn is_slow(&self) -> bool {
         let slow_ms = SLOWEST_MS + 1..=LOOKBACK_MS + LOOKBACK_MS / 10;
         self.has_value() && self.interval_ms().is_some_and(|ms| slow_ms.contains(&ms))
+    }
+
+    /// Its own interval, or else that of another copy.
+    fn interval_among(&self, seen: &[Seen<'_>]) -> Option<i64> {
+        self.interval_ms().or_else(|| seen.iter().find_map(Seen::interval_ms))
+    }
+
+    /// Whether another server has marked the series since this value, and it has come back.
+    fn is_superseded(&self, seen: &[Seen<'_>]) -> bool {
+        let has_marked = |other: &Seen<'_>| {
+            let mut later = other
+                .samples
+                .clone()
+                .rev()
+                .take_while(|at| other.copy.time_ms(*at) > self.last_ms());
+            later.any(|at| !other.copy.is_value(at))
+        };
+        let age_ms_max = || self.interval_among(seen).unwrap_or(DELIVERY_MS).saturating_mul(2);
+        seen.iter().any(has_marked)
+            && seen.iter().any(|it| it.has_value() && it.last_ms() - self.last_ms() > age_ms_max())
     }
 
     /// Whether its last two samples are values of consecutive scrapes.
@@ -270,7 +297,7 @@ impl<'s> Ranking<'s> {
             return true;
         }
         let having = seen.iter().filter(|it| it.has_value());
-        let fresh = having.clone().filter(|it| self.is_fresh(it));
+        let fresh = having.clone().filter(|it| self.is_fresh(it, seen));
         let fresh = fresh.min_by_key(|it| self.ranked(it).rank());
         let Some(best) = fresh.or_else(|| having.max_by_key(|it| it.last_ms())) else {
             return false;
@@ -300,14 +327,14 @@ impl<'s> Ranking<'s> {
     }
 
     /// A series that is slower than its group is not old while its server could have marked it.
-    fn is_fresh(&self, own: &Seen<'_>) -> bool {
+    fn is_fresh(&self, own: &Seen<'_>, seen: &[Seen<'_>]) -> bool {
         let server = self.ranked(own);
         let gap_ms = gap_ms(self.interval_ms);
         let mut later = server.since(own.last_ms()).array_windows();
         own.last_ms() >= self.fresh_ms
             || server.standing != Standing::Down
                 && own.last_ms() >= self.step.history_ms()
-                && own.interval_ms().is_none_or(|ms| ms > gap_ms)
+                && own.interval_among(seen).is_none_or(|ms| ms > gap_ms)
                 && later.all(|[a, b]| b.time_ms - a.time_ms <= gap_ms)
     }
 

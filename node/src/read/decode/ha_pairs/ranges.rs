@@ -143,7 +143,8 @@ impl Choice {
         }
         let mut appender = Appender::new(copies, aggregate, &mut substitute.columns);
         let mut unshifted_ms = start_ms;
-        for pick in stitch(copies, start_ms, *ranges.at(end - 1).end(), slow_ms) {
+        let is_counter = aggregate == Aggregate::Counter;
+        for pick in stitch(copies, start_ms, *ranges.at(end - 1).end(), slow_ms, is_counter) {
             if pick.time_ms(copies) > *ranges.at(end - 1).end() {
                 break;
             }

@@ -87,15 +87,20 @@ impl<'c, 'o> Appender<'c, 'o> {
     }
 }
 
-/// The values in `start_ms..=end_ms` that make a series with one value for each scrape: of two
-/// that are less than half an interval apart, the earlier one. That depends on no later sample, and
-/// on no earlier one than a step sees. `slow_ms` is an interval that recent values cannot show.
+/// The values in `start_ms..=end_ms` that make a series with one value for each scrape. That
+/// depends on no later sample, and on no earlier one than a step sees. `slow_ms` is an interval
+/// that recent values cannot show.
+///
+/// A counter needs even distances, so it changes servers after half an interval. Other series need
+/// the right number of values, so they wait until the earlier server is nearly due.
 pub(super) fn stitch(
     copies: &[ServerCopy],
     start_ms: i64,
     end_ms: i64,
     slow_ms: Option<i64>,
+    is_counter: bool,
 ) -> impl Iterator<Item = Pick> {
+    let wait_tenths = if is_counter { 5 } else { 9 };
     let from_ms = start_ms.saturating_sub(MARGIN_MS);
     let mut rests = Vec::from_iter(copies.iter().map(|copy| copy.within(from_ms, end_ms)));
     let mut recents = vec![Recent([i64::MIN; DISTANCES + 1]); copies.len()];
@@ -111,18 +116,23 @@ pub(super) fn stitch(
             }
             recents[copy].add(time_ms);
             let own = &recents[copy];
-            // A little more than half, or servers that are half an interval apart could both count.
+            // The two waits exceed an interval, or both servers could count at some offsets.
             let follows_later = kept.is_some_and(|(other, kept_ms)| {
-                other > copy
-                    && time_ms - kept_ms
-                        < Pace::of([own, &recents[other]], time_ms, slow_ms).interval_ms / 5 * 3
+                let pace = || Pace::of([own, &recents[other]], time_ms, slow_ms);
+                other > copy && time_ms - kept_ms < pace().interval_ms / 10 * (11 - wait_tenths)
             });
             // The next value of an uneven series may just be late.
             let follows_earlier = recents[..copy].iter().any(|earlier| {
                 let Pace { interval_ms, spread_ms } = Pace::of([earlier, own], time_ms, slow_ms);
-                time_ms.saturating_sub(earlier.0[0]) < (interval_ms / 2 + 2 * spread_ms).max(1)
+                let wait_ms = interval_ms / 10 * wait_tenths + 2 * spread_ms;
+                time_ms.saturating_sub(earlier.0[0]) < wait_ms.max(1)
             });
-            if !follows_later && !follows_earlier {
+            // Whichever server sees a series first would add a value each time that it returns.
+            let is_early = copy > 0
+                && !is_counter
+                && slow_ms.is_none()
+                && !copies[..=copy].iter().any(|it| it.goes_on_before(time_ms));
+            if !follows_later && !follows_earlier && !is_early {
                 kept = Some((copy, time_ms));
                 if time_ms >= start_ms {
                     return Some(Pick { copy, at });
@@ -130,6 +140,14 @@ pub(super) fn stitch(
             }
         }
     })
+}
+
+impl ServerCopy {
+    /// Whether its last sample before a time is a recent value.
+    fn goes_on_before(&self, time_ms: i64) -> bool {
+        let mut recent = self.within(time_ms.saturating_sub(RECENT_MS), time_ms.saturating_sub(1));
+        recent.next_back().is_some_and(|at| self.is_value(at))
+    }
 }
 
 /// The times of a server's latest values, newest first.

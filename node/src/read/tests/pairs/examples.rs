@@ -71,6 +71,28 @@ fn a_step_shows_the_series_of_the_first_steady_server() {
 }
 
 #[test]
+fn a_version_that_returns_waits_for_the_leader_although_that_has_lost_its_stale_marker() {
+    let node = pair("1 1 - 2 2 2 1 1", "1 1 2 2 2 1 1 1");
+    assert_eq!(shown(&node, 12), "1 1 1 1 2 2 2 2 2 2 1 1");
+}
+
+#[test]
+fn a_series_that_comes_and_goes_has_as_many_samples_as_one_server_in_a_stitched_range() {
+    for offset_s in [1, 10, 15, 20, 25] {
+        for second in ["1 1 ! ! ! ! ! ! ", "! 1 1 ! ! ! ! ! "] {
+            let steady = |down: [&str; 2]| format!("1 1 1 1 {} 1 1 {} 1 1 ! ", down[0], down[1]);
+            let mut stored = Stored::new();
+            let first = steady(["- -", "1 1"]) + &"! 1 1 ! ! ! ! ! ".repeat(10);
+            add(&mut stored, "a", 0, &first, "");
+            add(&mut stored, "b", offset_s, &(steady(["1 1", "- -"]) + &second.repeat(10)), "");
+            let times = QueryTimes::Instant(3_000_000);
+            let found = PairNode::with(&stored, false).query("count_over_time(info[1h])", times);
+            assert!((found[&3_000_000]["1"] - 32.0).abs() <= 1.0, "{offset_s} {second}: {found:?}");
+        }
+    }
+}
+
+#[test]
 fn the_value_comes_from_the_first_server_until_it_fails_and_once_it_is_steady_again() {
     let found = pair("1 1 1 ! 1 1", "1 1 1 1 1 1").graph("info", 60_000, 150_000, 15_000);
     let seconds = Vec::from_iter(found.values().map(|it| it["1"]));
@@ -122,6 +144,16 @@ fn a_short_fill_of_the_standby_stays_hidden_wherever_its_stale_marker_went() {
             .for_each(|it| stored.entry((info("", "p"), it)).or_default().push((72_000, stale)));
         assert_eq!(shown(&PairNode::with(&stored, true), 6), "1 1 12 12 12 12", "{marker:?}");
     }
+}
+
+#[test]
+fn a_fill_without_a_stale_marker_is_not_taken_for_a_slow_series() {
+    let mut stored = Stored::new();
+    add(&mut stored, "", 0, "1 1 2", "");
+    add(&mut stored, "b", 12, "- - 2 2 2 2 2", "");
+    stored.insert((info("", "1"), "b"), vec![(42_000, 1.0)]);
+    stored = stored.into_iter().map(|((name, of), it)| ((name[..3].to_vec(), of), it)).collect();
+    assert_eq!(shown(&PairNode::with(&stored, true), 12), "1 1 2 2 2 2 2 2 2 2 2 2");
 }
 
 #[test]
@@ -280,13 +312,24 @@ fn a_rule_does_not_wait_for_a_series_that_has_ended_while_the_first_server_is_cu
 }
 
 #[test]
-fn a_new_series_takes_no_old_value_from_a_server_that_has_stopped() {
+fn a_rule_expects_no_backlog_of_a_series_that_the_leader_has_hidden() {
     let mut stored = Stored::new();
-    stored.insert((counter(), "a"), vec![(100_000, 1.0)]);
-    stored.insert((counter(), "b"), vec![(125_000, 2.0)]);
-    let found =
-        PairNode::with(&stored, false).query("requests_total", QueryTimes::Instant(131_000));
-    assert_eq!(found[&131_000][""], 2.0);
+    add(&mut stored, "a", 0, &"1 ".repeat(12), "");
+    add(&mut stored, "b", 20, &("1 ".repeat(11) + "2 2 2 3"), "");
+    let node = PairNode::with(&stored, false);
+    assert_eq!(Vec::from_iter((385..440).filter(|s| node.overdue("info", s * 1000) > 0)), [0; 0]);
+}
+
+#[test]
+fn a_value_is_not_kept_once_the_other_server_is_an_interval_ahead() {
+    for (first, second) in [(100..101, 125..126), (10..101, 11..132)] {
+        let mut stored = Stored::new();
+        stored.insert((counter(), "a"), counted(first.step_by(30)));
+        stored.insert((counter(), "b"), counted(second.clone().step_by(30)));
+        let text = "timestamp(requests_total)";
+        let found = PairNode::with(&stored, false).query(text, QueryTimes::Instant(135_000));
+        assert_eq!(found[&135_000][""], (second.end - 1) as f64);
+    }
 }
 
 #[test]
@@ -304,6 +347,23 @@ fn an_export_changes_servers_without_a_reset_or_names_the_counter() {
             warns || exported.values().all(|it| it.is_sorted_by_key(|it| it.1) && it.len() == 40)
         );
     }
+}
+
+#[test]
+fn an_export_takes_a_reset_that_both_servers_see_for_no_disagreement() {
+    let of_server = |first_s: i64, values: &[f64]| {
+        Vec::from_iter((first_s..).step_by(15).zip(values).map(|(s, it)| (s * 1000, *it)))
+    };
+    let stale = f64::from_bits(proto::STALE_NAN_BITS);
+    let stored = Stored::from([
+        ((counter(), "a"), of_server(0, &[0.0, 0.0, 0.0, 0.0, stale, 0.0, 0.0])),
+        ((counter(), "b"), of_server(7, &[0.0, 0.0, 0.0, 0.0, 1.0, 0.0, 0.0])),
+    ]);
+    let times = TimeRange { start_ms: 0, end_ms: 600_000 };
+    let node = PairNode::with(&stored, false);
+    let (exported, warnings) = node.export("requests_total", times, Aggregate::Average);
+    assert!(exported.values().flatten().any(|it| it.1 == 1.0), "{exported:?}");
+    assert_eq!(warnings, [""; 0]);
 }
 
 #[test]
@@ -365,4 +425,33 @@ fn a_slow_downsampled_series_shows_for_the_whole_lookback() {
     let mut node = downsampled_node(&Stored::from([((info("", "1"), ""), samples)]));
     node.0.parts.settings.lookback = Duration::from_secs(7_200);
     assert_eq!(node.graph("info", 0, 10_800_000, 600_000).len(), 19);
+}
+
+#[test]
+fn a_downsampled_pair_has_as_many_samples_as_one_server_at_any_scrape_interval() {
+    for interval_s in [45, 60, 70, 90, 120] {
+        let stored = Stored::from([("a", 1), ("b", interval_s / 2)].map(|(server, first_s)| {
+            ((counter(), server), counted((first_s..43_200).step_by(interval_s as usize)))
+        }));
+        let [both, first] = [&stored, &world::of_server(&stored, "a")].map(|stored| {
+            let times = QueryTimes::Instant(43_200_000);
+            downsampled_node(stored).query("count_over_time(requests_total[12h])", times)
+        });
+        assert_eq!(both, first, "{interval_s}");
+    }
+}
+
+#[test]
+fn a_downsampled_counter_does_not_repeat_a_reset_when_its_server_returns() {
+    let samples = |hours: std::ops::Range<i64>| {
+        let seconds = (hours.start * 3_600..hours.end * 3_600).step_by(60);
+        Vec::from_iter(seconds.map(|s| (s * 1000, ((s + 80_000) % 83_600) as f64)))
+    };
+    let stored = Stored::from([
+        ((counter(), "a"), [samples(0..5), samples(9..12)].concat()),
+        ((counter(), "b"), samples(5..9)),
+    ]);
+    let text = "increase(requests_total[11h])";
+    let found = downsampled_node(&stored).query(text, QueryTimes::Instant(41_400_000));
+    assert!((found[&41_400_000][""] / 39_600.0 - 1.0).abs() < 0.01, "{found:?}");
 }
