@@ -233,6 +233,41 @@ fn a_killed_export_to_another_system_sends_everything_within_a_tenants_limits() 
 }
 
 #[test]
+fn prometheus_has_the_same_rates_on_the_export_of_a_pair_whose_servers_restart() {
+    let Some(program) = parts::program("prometheus") else { return };
+    let cluster = ClusterPlan::of(1).start();
+    let node = &cluster.nodes[0];
+    let start_ms = now_ms() / 1_000 * 1_000 - 3_000_000;
+    let mut all = Vec::new();
+    for offset_ms in [30, 1_000, 4_000, 7_500, 11_000, 14_970] {
+        for (server, first_ms, down_s) in [("0", 0, 700..790), ("1", offset_ms, 900..1_000)] {
+            let scrapes = (first_ms..2_400_000).step_by(15_000);
+            let kept = scrapes.filter(|ms| !down_s.contains(&(ms / 1_000)));
+            // The target restarts at 1,800 s.
+            let samples = kept.map(|ms| (start_ms + ms, (ms % 1_800_000) as f64 / 100.0));
+            let offset = offset_ms.to_string();
+            let names = [("__name__", "c_total"), ("offset", &offset), ("__replica__", server)];
+            all.push((write::labels(&names), Vec::from_iter(samples)));
+        }
+    }
+    assert!(write::write(node.at.write, Some("a"), &all).expect("a response").is_success());
+    let receiver = Prometheus::receiver(&program, cluster.folder());
+    let url = format!("http://{}/api/v1/write", receiver.address);
+    export(node, Path::new(&url), &[]).unwrap();
+    for text in ["rate(c_total[5m])", "resets(c_total[10m])"] {
+        // Prometheus 2 includes a sample at the very start of a range, so no step has one.
+        let [here, there] = [node.at.http, receiver.address].map(|address| {
+            let found = query::range(address, text, start_ms + 600_250, start_ms + 2_390_000, "7");
+            let points = found.unwrap().series().into_iter().flat_map(|it| it.points);
+            Vec::from_iter(points.map(|(_, value)| value.parse::<f64>().unwrap()))
+        });
+        assert_eq!([here.len(), there.len()], [6 * 256; 2], "{text}");
+        let mut both = here.iter().zip(&there).enumerate();
+        assert_eq!(both.find(|(_, (a, b))| (*a - *b).abs() > *a / 100.0), None, "{text}");
+    }
+}
+
+#[test]
 fn an_export_without_some_nodes_says_so() {
     let (mut cluster, _) = start(ClusterPlan::of(3).flag("--receive.replication-factor=1"));
     cluster.nodes[2].kill();

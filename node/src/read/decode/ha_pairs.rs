@@ -41,7 +41,7 @@ pub const HISTORY_MS: i64 = LOOKBACK_MS + MARGIN_MS;
 /// With longer intervals, the history has too few scrapes to prove anything.
 const SLOWEST_MS: i64 = HISTORY_MS / 4;
 /// Prometheus' default scrape interval, assumed if the samples do not reveal the real one.
-const DEFAULT_INTERVAL_MS: i64 = 60_000;
+pub const DEFAULT_INTERVAL_MS: i64 = 60_000;
 /// The scrape interval is the median of this many distances between values.
 const DISTANCES: usize = 5;
 /// With fewer distances, their median may be a gap.
@@ -87,6 +87,18 @@ impl ServerChunks<'_> {
         forget_hints(&mut samples, 0);
         Ok(ServerCopy { server: self.server, samples })
     }
+}
+
+/// Decodes the first server into the memory of `columns`, and adds the margin to `wanted`.
+fn decode_first(
+    servers: &[ServerChunks<'_>],
+    wanted: &mut SampleSpec,
+    slot: &QuerySlot,
+    columns: &mut Columns,
+) -> Result<ServerCopy, ReadError> {
+    wanted.times.start_ms = wanted.times.start_ms.saturating_sub(MARGIN_MS);
+    read_wanted(servers[0].raw.iter().copied(), wanted, slot, columns)?;
+    Ok(ServerCopy { server: servers[0].server, samples: std::mem::take(columns) })
 }
 
 /// Appends the decoded copies of `servers`, as far as their chunks are `needed`.

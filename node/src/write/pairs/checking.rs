@@ -1,12 +1,13 @@
 //! Looks for the counterparts of a standby's samples, and stores those that have none.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 
 use proto::maps::FixedHasher;
 use proto::{SeriesId, is_stale};
+use storage::head::LastSample;
 
-use super::plan::{Lack, Tally, has_counterpart, is_foreign};
+use super::plan::{Lack, Tally, has_counterpart, is_abandoned, is_foreign, own_until_ms};
 use super::{Kept, Server};
 use crate::metrics::Reason;
 use crate::write::builder::Built;
@@ -154,13 +155,15 @@ impl Ingester {
             (0..request.series()).filter(|at| findings.suspects.contains_key(&request.ids[*at]));
         asked.extend(suspects.filter_map(|at| Some((at, request.time_of(at)?))));
         let lasts = self.router.last_samples(&request, &asked, Reading::Current).await?;
+        let abandoned = self.find_abandoned(server, kept, &request, &asked, &lasts).await?;
         check.tally.checked += drawn;
         let mut missing = Vec::new();
         for (number, ((series, time_ms), last)) in asked.into_iter().zip(lasts).enumerate() {
             let id = request.ids[series];
             // `endings` decides about the stale markers of the elected server's series.
             let is_ending = is_only_marker(&request, series) && !is_foreign(time_ms, last);
-            if number < drawn && !is_ending && !has_counterpart(time_ms, last) {
+            let is_missing = !has_counterpart(time_ms, last) || abandoned.contains(&series);
+            if number < drawn && !is_ending && is_missing {
                 check.tally.foreign += usize::from(is_foreign(time_ms, last));
                 missing.push(id);
             }
@@ -172,6 +175,28 @@ impl Ingester {
         }
         check.tally.missing += missing.len();
         Ok(missing)
+    }
+
+    /// The series that seem to have a counterpart only because this server was elected before.
+    async fn find_abandoned(
+        &self,
+        server: &Server,
+        kept: &Kept,
+        request: &Request,
+        asked: &[(usize, i64)],
+        lasts: &[Option<LastSample>],
+    ) -> Result<BTreeSet<usize>, WriteError> {
+        let state = self.routing.cluster().state();
+        let pair = state.pairs().get(&server.pair);
+        let until_ms = pair.and_then(|it| own_until_ms(it, &server.name, kept.times.from_ms));
+        let Some(until_ms) = until_ms else { return Ok(BTreeSet::new()) };
+        let now = Vec::from_iter(asked.iter().map(|(series, _)| (*series, self.now_ms())));
+        let newest = self.router.last_samples(request, &now, Reading::Current).await?;
+        let all =
+            asked.iter().zip(lasts).zip(newest).filter_map(|((&(series, ms), last), newest)| {
+                is_abandoned(ms, [(*last)?, newest?], until_ms).then_some(series)
+            });
+        Ok(all.collect())
     }
 
     fn note_failed_check(&self, server: &Server, kept: &Kept, tally: Tally, differs: bool) {
@@ -244,8 +269,6 @@ fn target_of(request: &Request, series: usize) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     #[test]

@@ -123,6 +123,29 @@ pub(super) fn has_counterpart(time_ms: i64, last: Option<LastSample>) -> bool {
     })
 }
 
+/// The time up to which a server's own samples may be stored without its label, although it is no
+/// longer elected, if they can be taken for the counterparts of those from `from_ms` on.
+pub(super) fn own_until_ms(pair: &Pair, server: &str, from_ms: i64) -> Option<i64> {
+    let until_ms = pair.current().overlap_until_ms.filter(|ms| from_ms < ms + REACH_MS_MAX);
+    until_ms.filter(|_| pair.terms().any(|term| term.server == server))
+}
+
+/// Whether the successor has not continued a series, as if it were another shard. `last` is its
+/// last sample up to `time_ms`.
+pub(super) fn is_abandoned(
+    time_ms: i64,
+    [last, newest]: [LastSample; 2],
+    own_until_ms: i64,
+) -> bool {
+    // A twin would have scraped the series, or ended it, an interval after the last sample.
+    let has_late_marker = newest.is_marker
+        && newest.interval_ms >= Some(newest.time_ms - last.time_ms)
+        && (newest.time_ms - time_ms).min(time_ms - last.time_ms) > OVERDUE_MS;
+    !last.is_marker
+        && last.time_ms <= own_until_ms.min(time_ms - 1)
+        && (newest.time_ms == last.time_ms || has_late_marker)
+}
+
 /// Whether the elected server has not had a series lately. A gap, as from a restart, does not
 /// count.
 pub(super) fn is_foreign(time_ms: i64, last: Option<LastSample>) -> bool {

@@ -52,7 +52,12 @@ fn follow_counters(
     let mut wider = *wanted;
     wider.times.start_ms = wider.times.start_ms.saturating_sub(SOUGHT_MAX as i64 * window_ms);
     let mut followed = Columns::default();
-    for (replica, runs) in replicas.chunks(1).zip(runs) {
+    let mut servers = Vec::from_iter(replicas.chunks(1).zip(runs));
+    // A gap between two servers counts as no increase, so those in between must come before.
+    if servers.len() > 2 {
+        servers.sort_by_key(|(_, runs)| runs.0.first().map(|run| run.first_ms));
+    }
+    for (replica, runs) in servers {
         slot.check()?;
         let mut own = Columns::default();
         read_with_runs(replica, &wider, ReadPurpose::Rate, runs, slot, &mut own)?;

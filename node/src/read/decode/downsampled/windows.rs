@@ -14,6 +14,7 @@ use storage::resolution_rank;
 use super::positions::WindowCursor;
 use super::{DecodedCopy, ReadPurpose};
 use crate::read::context::TimeRange;
+use crate::read::decode::ha_pairs::DEFAULT_INTERVAL_MS;
 use crate::read::decode::samples::SampleSpec;
 use crate::read::decode::shortcuts::run_length_max;
 
@@ -229,7 +230,7 @@ impl WindowChoice<'_> {
             let mut overlaps = false;
             for at in other.values.clone() {
                 let next = self.taken(other, at);
-                let is_apart = taken[..before].iter().all(|one| one.is_apart_from(&next));
+                let is_apart = taken[..before].iter().all(|one| self.are_apart([one, &next]));
                 overlaps |= !is_apart;
                 if is_apart || may_win && next.strength > extreme {
                     taken.push(next);
@@ -248,6 +249,18 @@ impl WindowChoice<'_> {
             values: one.at..one.at + 1,
             ..best.clone()
         }));
+    }
+
+    /// A lone sample of one server, as of a short alert, stands for the other one's around it.
+    fn are_apart(&self, both: [&TakenValue; 2]) -> bool {
+        let [a, b] = both.map(|it| &self.sources[it.source]);
+        let is_echo = self.reading != ReadPurpose::Instant
+            && a.replica != b.replica
+            && a.resolution_ms.min(b.resolution_ms) > 0
+            && both.iter().any(|it| it.first_ms == it.last_ms);
+        let [a, b] = both;
+        let distance_ms = a.first_ms.max(b.first_ms).saturating_sub(a.last_ms.min(b.last_ms));
+        distance_ms > if is_echo { DEFAULT_INTERVAL_MS } else { 0 }
     }
 
     fn taken(&self, share: &WindowShare, at: usize) -> TakenValue {
@@ -305,10 +318,4 @@ struct TakenValue {
     last_ms: i64,
     /// The value for `Max`, its negation for `Min`, and otherwise `-inf`. The greatest one wins.
     strength: f64,
-}
-
-impl TakenValue {
-    fn is_apart_from(&self, other: &TakenValue) -> bool {
-        self.last_ms < other.first_ms || other.last_ms < self.first_ms
-    }
 }

@@ -7,9 +7,9 @@ use super::leader::{Step, shown};
 use super::on_time::{self, Steps, add, is_seen, keep_with_samples, open_steps};
 use super::scrapes::Group;
 use super::stitch::Appender;
-use super::{MARGIN_MS, Pick, ServerChunks, ServerCopy, decode_each};
+use super::{MARGIN_MS, Pick, ServerChunks, ServerCopy, decode_each, decode_first};
 use crate::read::context::{QuerySlot, ReadError, TimeRange};
-use crate::read::decode::samples::{SampleSpec, read_wanted};
+use crate::read::decode::samples::SampleSpec;
 
 pub use super::leader::REPRESENTATIVE_SERIES;
 
@@ -24,9 +24,7 @@ pub(crate) fn read_instants(
     columns: &mut Columns,
 ) -> Result<Vec<Substitute>, ReadError> {
     let mut wanted = *wanted;
-    wanted.times.start_ms = wanted.times.start_ms.saturating_sub(MARGIN_MS);
-    read_wanted(servers[0].raw.iter().copied(), &wanted, slot, columns)?;
-    let first = ServerCopy { server: servers[0].server, samples: std::mem::take(columns) };
+    let first = decode_first(servers, &mut wanted, slot, columns)?;
     let mut open = match first.server == group.servers()[0] {
         true => open_steps(&first, ranges, false),
         false => Steps::from_iter(Some(0..ranges.steps)),

@@ -180,9 +180,10 @@ impl<'c> Seen<'c> {
         self.has_value() && self.interval_ms().is_some_and(|ms| slow_ms.contains(&ms))
     }
 
-    /// Its own interval, or else that of another copy.
+    /// The few distances of a copy that only fills gaps may be far longer than the interval.
     fn interval_among(&self, seen: &[Seen<'_>]) -> Option<i64> {
-        self.interval_ms().or_else(|| seen.iter().find_map(Seen::interval_ms))
+        let least_ms = || seen.iter().filter_map(Seen::interval_ms).min();
+        self.copy.interval_ms(&self.samples).or_else(least_ms)
     }
 
     /// Whether another server has marked the series since this value, and it has come back.

@@ -25,10 +25,11 @@ use query::{Aggregate, Columns};
 use super::on_time::{Steps, add, is_seen, keep_with_samples, open_steps, seen_by};
 use super::stitch::{Appender, Gap, RECENT_MS, stitch};
 use super::{
-    DISTANCES, MARGIN_MS, ServerChunks, ServerCopy, ServerCursor, decode_each, gap_ms, median_ms,
+    DISTANCES, MARGIN_MS, ServerChunks, ServerCopy, ServerCursor, decode_each, decode_first,
+    gap_ms, median_ms,
 };
 use crate::read::context::{QuerySlot, ReadError, TimeRange};
-use crate::read::decode::samples::{SampleSpec, has_marker, read_wanted};
+use crate::read::decode::samples::{SampleSpec, has_marker};
 
 /// This many distances show whether a series is regular.
 const CHECKED_DISTANCES: usize = 8;
@@ -46,9 +47,7 @@ pub(crate) fn read_by_range(
     columns: &mut Columns,
 ) -> Result<Vec<Substitute>, ReadError> {
     let mut wanted = *wanted;
-    wanted.times.start_ms = wanted.times.start_ms.saturating_sub(MARGIN_MS);
-    read_wanted(servers[0].raw.iter().copied(), &wanted, slot, columns)?;
-    let first = ServerCopy { server: servers[0].server, samples: std::mem::take(columns) };
+    let first = decode_first(servers, &mut wanted, slot, columns)?;
     let mut open = open_steps(&first, ranges, true);
     keep_with_samples(&mut open, servers, ranges);
     let near = seen_by(&first, &open, ranges);
@@ -187,8 +186,10 @@ impl<'c> Survey<'c> {
         let long = (1..values_ms.len()).filter(|&at| {
             let from_ms = values_ms[at - 1].saturating_sub(MARGIN_MS);
             let earlier = values_ms[..at].array_windows().rev().take(CHECKED_DISTANCES);
-            let mut known = earlier.take_while(|[ms, _]| *ms >= from_ms);
-            known.all(|[a, b]| values_ms[at] - values_ms[at - 1] > gap_ms(b - a))
+            let known = earlier.take_while(|[ms, _]| *ms >= from_ms);
+            let distance_ms = values_ms[at] - values_ms[at - 1];
+            // Two similar distances may be gaps too.
+            known.filter(|[a, b]| distance_ms <= gap_ms(b - a)).nth(2).is_none()
         });
         let mut late = Vec::from_iter(long);
         if values_ms.len() < samples.len() {
@@ -261,7 +262,8 @@ impl<'s> Seen<'s> {
     fn edge_gaps(&self, span: Span, interval_ms: i64) -> impl Iterator<Item = Gap> {
         let first_ms = self.own_ms().first().filter(|_| !self.spans_start(interval_ms));
         let before = first_ms.map(|ms| Gap { first_ms: span.start_ms, last_ms: ms - interval_ms });
-        let is_level = span.last_ms - self.last_ms() <= SIMULTANEOUS_MS;
+        let is_level =
+            span.last_ms - self.last_ms() <= SIMULTANEOUS_MS && self.own.len() == span.values_max;
         let last_ms = if is_level { span.last_ms } else { self.last_ms() };
         let due_ms = last_ms.saturating_add(interval_ms).max(span.start_ms);
         let after = Gap { first_ms: due_ms, last_ms: span.end_ms };
@@ -349,6 +351,8 @@ struct Span {
     end_ms: i64,
     /// The newest value of any server.
     last_ms: i64,
+    /// The most values that any server has in the range.
+    values_max: usize,
 }
 
 fn span_of(seen: &[Seen<'_>], range: TimeRange, interval_ms: i64) -> Span {
@@ -356,5 +360,6 @@ fn span_of(seen: &[Seen<'_>], range: TimeRange, interval_ms: i64) -> Span {
     let last_ms = seen.iter().map(Seen::last_ms).max().unwrap_or(range.end_ms);
     let goes_on = seen.iter().any(|it| it.goes_on(range.end_ms, interval_ms.saturating_mul(2)));
     let end_ms = if goes_on { range.end_ms } else { last_ms };
-    Span { start_ms: first_ms.max(range.start_ms), end_ms, last_ms }
+    let values_max = seen.iter().map(|it| it.own.len()).max().unwrap_or(0);
+    Span { start_ms: first_ms.max(range.start_ms), end_ms, last_ms, values_max }
 }

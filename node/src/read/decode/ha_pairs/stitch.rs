@@ -104,7 +104,8 @@ pub(super) fn stitch(
     let from_ms = start_ms.saturating_sub(MARGIN_MS);
     let mut rests = Vec::from_iter(copies.iter().map(|copy| copy.within(from_ms, end_ms)));
     let mut recents = vec![Recent([i64::MIN; DISTANCES + 1]); copies.len()];
-    let mut kept: Option<(usize, i64)> = None;
+    // Its copy and time, and for how many tenths of an interval it replaces earlier servers.
+    let mut kept: Option<(usize, i64, i64)> = None;
     std::iter::from_fn(move || {
         loop {
             let next = rests.iter().enumerate().filter(|(_, rest)| rest.start < rest.end);
@@ -116,10 +117,9 @@ pub(super) fn stitch(
             }
             recents[copy].add(time_ms);
             let own = &recents[copy];
-            // The two waits exceed an interval, or both servers could count at some offsets.
-            let follows_later = kept.is_some_and(|(other, kept_ms)| {
+            let follows_later = kept.is_some_and(|(other, kept_ms, tenths)| {
                 let pace = || Pace::of([own, &recents[other]], time_ms, slow_ms);
-                other > copy && time_ms - kept_ms < pace().interval_ms / 10 * (11 - wait_tenths)
+                other > copy && time_ms - kept_ms < pace().interval_ms / 10 * tenths
             });
             // The next value of an uneven series may just be late.
             let follows_earlier = recents[..copy].iter().any(|earlier| {
@@ -127,13 +127,13 @@ pub(super) fn stitch(
                 let wait_ms = interval_ms / 10 * wait_tenths + 2 * spread_ms;
                 time_ms.saturating_sub(earlier.0[0]) < wait_ms.max(1)
             });
-            // Whichever server sees a series first would add a value each time that it returns.
-            let is_early = copy > 0
-                && !is_counter
-                && slow_ms.is_none()
-                && !copies[..=copy].iter().any(|it| it.goes_on_before(time_ms));
-            if !follows_later && !follows_earlier && !is_early {
-                kept = Some((copy, time_ms));
+            if !follows_later && !follows_earlier {
+                // Whichever server sees a series first would add a value each time that it returns.
+                let begins = copy > 0
+                    && !is_counter
+                    && !copies[..=copy].iter().any(|it| it.goes_on_before(time_ms));
+                // The two waits exceed an interval, or both servers could count at some offsets.
+                kept = Some((copy, time_ms, if begins { 10 } else { 11 - wait_tenths }));
                 if time_ms >= start_ms {
                     return Some(Pick { copy, at });
                 }
@@ -179,12 +179,11 @@ impl Pace {
                 .take_while(|[_, ms]| now_ms.saturating_sub(*ms) <= RECENT_MS);
             let count = all.iter_mut().zip(known).map(|(it, [a, b])| *it = a - b).count();
             all[..count].sort_unstable();
-            // The longest of several may be a gap.
+            // The longest of several may be a gap, and so is any of about two intervals.
             if let Some(longest) = count.checked_sub(1 + usize::from(count > 2)) {
-                return Pace {
-                    interval_ms: all[(count - 1) / 2],
-                    spread_ms: all[longest] - all[0],
-                };
+                let interval_ms = all[(count - 1) / 2];
+                let usual = all[..=longest].iter().rfind(|ms| **ms <= interval_ms / 10 * 19);
+                return Pace { interval_ms, spread_ms: usual.map_or(0, |ms| ms - all[0]) };
             }
         }
         Pace { interval_ms: slow_ms.unwrap_or(DEFAULT_INTERVAL_MS), spread_ms: 0 }

@@ -1,14 +1,11 @@
 //! Single cases. Servers scrape every 30 seconds.
 
-use proto::{Labels, SeriesId, TenantName};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use storage::chunk::{ChunkWriter, Value};
-use storage::packed::SeriesPacker;
 
 use super::world::{counter, info, scrape};
 use super::*;
-use crate::read::decode::downsampled::tests::downsampled;
 
 /// Adds the scrapes of a server, separated by spaces. Each character is a series that it finds,
 /// `!` is a failure, and at `-` the server is down. A value is the second of its scrape.
@@ -93,6 +90,15 @@ fn a_series_that_comes_and_goes_has_as_many_samples_as_one_server_in_a_stitched_
 }
 
 #[test]
+fn a_stitched_range_keeps_a_single_value_that_only_the_second_server_has() {
+    let mut stored = Stored::new();
+    add(&mut stored, "a", 0, "1 1 1 1 1 1 ! ! ! ! ! ! - - - - - - - - 1 !", "");
+    add(&mut stored, "b", 12, "1 1 - - - 1 ! ! ! ! ! ! ! ! ! 1 ! ! ! - - -", "");
+    let found = PairNode::with(&stored, false).query("info[1h]", QueryTimes::Instant(700_000));
+    assert!([90_000, 462_000, 600_000].iter().all(|ms| found.contains_key(ms)), "{found:?}");
+}
+
+#[test]
 fn the_value_comes_from_the_first_server_until_it_fails_and_once_it_is_steady_again() {
     let found = pair("1 1 1 ! 1 1", "1 1 1 1 1 1").graph("info", 60_000, 150_000, 15_000);
     let seconds = Vec::from_iter(found.values().map(|it| it["1"]));
@@ -165,7 +171,7 @@ fn a_shard_that_is_named_shows_its_new_series_at_once() {
 }
 
 /// A counter that rises by 10 a second, at these seconds.
-fn counted(seconds: impl Iterator<Item = i64>) -> Vec<(i64, f64)> {
+pub(super) fn counted(seconds: impl Iterator<Item = i64>) -> Vec<(i64, f64)> {
     seconds.map(|s| (s * 1000, 1e6 + s as f64 * 10.0)).collect()
 }
 
@@ -186,9 +192,24 @@ fn a_range_stays_with_the_first_server_while_both_are_equally_late() {
     let first = counted((0..=300).step_by(30));
     let second = Vec::from_iter(first.iter().map(|(ms, value)| (ms + 17, value + 1.0)));
     let stored = Stored::from([((counter(), "a"), first), ((counter(), "b"), second)]);
-    let text = "last_over_time(requests_total[2m])";
+    let text = "last_over_time(requests_total[1h])";
     let found = PairNode::with(&stored, false).graph(text, 329_990, 330_030, 1);
     assert!(found.len() == 41 && found.values().all(|it| it[""] == 1_003_000.0), "{found:?}");
+}
+
+#[test]
+fn earlier_gaps_of_a_server_do_not_keep_the_other_one_from_filling_the_next() {
+    let mut stored = Stored::new();
+    let [a, b] = [[210..290, 340..350, 380..440], [290..330, 360..375, 450..500]];
+    for (server, first_s, down_s) in [("a", 12, a), ("b", 7, b)] {
+        let seconds =
+            (first_s..600).step_by(15).filter(|s| !down_s.iter().any(|it| it.contains(s)));
+        stored.insert((counter(), server), counted(seconds));
+    }
+    let node = PairNode::with(&stored, false);
+    assert_eq!(node.graph("irate(requests_total[1m])", 200_000, 590_000, 1_000).len(), 391);
+    let counts = node.graph("count_over_time(requests_total[2m])", 200_000, 590_000, 1_000);
+    assert_eq!(counts.iter().find(|(_, it)| !(7.0..=9.0).contains(&it[""])), None);
 }
 
 #[test]
@@ -321,6 +342,16 @@ fn a_rule_expects_no_backlog_of_a_series_that_the_leader_has_hidden() {
 }
 
 #[test]
+fn two_old_fills_of_the_first_server_do_not_make_a_slow_series() {
+    let mut stored = Stored::new();
+    stored.insert((counter(), "a"), counted([200, 350].into_iter()));
+    stored.insert((counter(), "b"), counted((400..470).step_by(15)));
+    let text = "timestamp(requests_total)";
+    let found = PairNode::with(&stored, false).query(text, QueryTimes::Instant(470_000));
+    assert_eq!(found[&470_000][""], 460.0);
+}
+
+#[test]
 fn a_value_is_not_kept_once_the_other_server_is_an_interval_ahead() {
     for (first, second) in [(100..101, 125..126), (10..101, 11..132)] {
         let mut stored = Stored::new();
@@ -375,83 +406,4 @@ fn an_export_names_a_counter_of_two_senders_with_identical_labels() {
     let times = TimeRange { start_ms: 0, end_ms: 600_000 };
     let (_, warnings) = node.export("requests_total", times, Aggregate::Average);
     assert!(warnings.len() == 1 && warnings[0].contains("requests_total"), "{warnings:?}");
-}
-
-fn downsampled_node(stored: &Stored) -> PairNode {
-    let mut packer = SeriesPacker::default();
-    let tenant = TenantName::new("t").unwrap();
-    for ((name, server), samples) in stored {
-        let labels =
-            name.iter().map(|(name, value)| (*name, &**value)).chain([("replica", *server)]);
-        let labels = Labels::from_pairs(labels).unwrap();
-        // The downsampler ends a chunk at each stale marker.
-        let runs = samples.split(|it| it.1.is_nan()).filter(|run| !run.is_empty());
-        let chunks = Vec::from_iter(runs.map(|run| downsampled(run, 300_000)));
-        packer
-            .add(&tenant, SeriesId(0), labels.as_bytes(), chunks.iter().map(|it| it.view()))
-            .unwrap();
-    }
-    let downsampled = vec![packer.finish_at(300_000)];
-    PairNode::of(FakeReplica { downsampled, ..FakeReplica::default() }, false)
-}
-
-#[test]
-fn downsampled_series_end_where_their_successors_begin() {
-    use Scenario::{FailedScrapes, Healthy, Outage, Restarts};
-    let mut failed = 0;
-    let mut steps = 0;
-    for world in
-        worlds().filter(|it| [Healthy, FailedScrapes, Outage, Restarts].contains(&it.scenario))
-    {
-        let mut sent = world.arrived_all();
-        sent.retain(|(name, _), _| *name != counter());
-        for stored in [world::of_server(&sent, "a"), sent] {
-            let node = downsampled_node(&stored);
-            let found = doubled(&node, GRAPH);
-            assert!(world.scenario != Healthy || found.is_empty(), "{world}: {found:?}");
-            failed += found.len();
-            let always = node.query("count(info{pod='0'})", GRAPH);
-            assert!(world.scenario != Healthy || always.len() >= 228, "{world}: {}", always.len());
-            steps += always.len();
-        }
-    }
-    assert!(failed * 50 < steps, "{failed} of {steps} joins have failed");
-}
-
-#[test]
-fn a_slow_downsampled_series_shows_for_the_whole_lookback() {
-    let stale = f64::from_bits(proto::STALE_NAN_BITS);
-    let samples = vec![(0, 1.0), (3_600_000, 1.0), (3_600_001, stale), (7_200_000, 1.0)];
-    let mut node = downsampled_node(&Stored::from([((info("", "1"), ""), samples)]));
-    node.0.parts.settings.lookback = Duration::from_secs(7_200);
-    assert_eq!(node.graph("info", 0, 10_800_000, 600_000).len(), 19);
-}
-
-#[test]
-fn a_downsampled_pair_has_as_many_samples_as_one_server_at_any_scrape_interval() {
-    for interval_s in [45, 60, 70, 90, 120] {
-        let stored = Stored::from([("a", 1), ("b", interval_s / 2)].map(|(server, first_s)| {
-            ((counter(), server), counted((first_s..43_200).step_by(interval_s as usize)))
-        }));
-        let [both, first] = [&stored, &world::of_server(&stored, "a")].map(|stored| {
-            let times = QueryTimes::Instant(43_200_000);
-            downsampled_node(stored).query("count_over_time(requests_total[12h])", times)
-        });
-        assert_eq!(both, first, "{interval_s}");
-    }
-}
-
-#[test]
-fn a_downsampled_counter_does_not_repeat_a_reset_when_its_server_returns() {
-    let samples = |hours: std::ops::Range<i64>| {
-        let seconds = (hours.start * 3_600..hours.end * 3_600).step_by(60);
-        Vec::from_iter(seconds.map(|s| (s * 1000, ((s + 80_000) % 83_600) as f64)))
-    };
-    let stored = Stored::from([
-        ((counter(), "a"), [samples(0..5), samples(9..12)].concat()),
-        ((counter(), "b"), samples(5..9)),
-    ]);
-    let text = "increase(requests_total[11h])";
-    let found = downsampled_node(&stored).query(text, QueryTimes::Instant(41_400_000));
-    assert!((found[&41_400_000][""] / 39_600.0 - 1.0).abs() < 0.01, "{found:?}");
 }

@@ -58,6 +58,22 @@ fn a_successor_fills_the_gap_before_a_stale_marker() {
 }
 
 #[test]
+fn a_former_servers_own_sample_is_no_counterpart_unless_the_series_goes_on() {
+    let last = LastSample::new(85_000, None);
+    for (newest_s, step_s, is_marker, expected) in [
+        (85, 0, false, true),
+        (160, 15, false, false),
+        (103, 18, true, false),
+        (115, 30, true, true),
+        (125, 15, true, false),
+    ] {
+        let mut newest = LastSample::new(newest_s * 1_000, Some(step_s * 1_000));
+        newest.is_marker = is_marker;
+        assert_eq!(is_abandoned(100_000, [last, newest], 90_000), expected, "{newest_s}");
+    }
+}
+
+#[test]
 fn a_sample_has_a_counterpart_unless_the_series_is_overdue() {
     for (last, expected) in [
         (None, false),
