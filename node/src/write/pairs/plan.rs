@@ -90,8 +90,14 @@ impl Floor {
 
     /// For a series that the last server has never had, although it has scraped up to `until_ms`.
     /// Older samples of it would overlap the version that this server has seen in their place.
-    pub fn of_new_series(until_ms: i64, interval_ms: i64) -> Floor {
-        let from_ms = until_ms - interval_ms * 3 / 2;
+    /// The last samples of `others` show whether a part of the last server's queue was behind.
+    pub fn of_new_series<'l>(until_ms: i64, others: impl Iterator<Item = &'l LastSample>) -> Floor {
+        let known = others.filter_map(|last| {
+            let interval_ms = last.interval_ms?;
+            let due_ms = if last.is_marker { until_ms } else { last.time_ms + interval_ms };
+            Some(due_ms.min(until_ms) - interval_ms * 3 / 2)
+        });
+        let from_ms = known.min().unwrap_or(i64::MIN);
         Floor { values_ms: from_ms, markers_ms: from_ms, end_ms: from_ms }
     }
 

@@ -51,6 +51,16 @@ fn a_series_goes_on_a_third_of_an_interval_after_its_last_sample() {
 }
 
 #[test]
+fn a_series_is_new_only_as_far_as_the_last_server_has_delivered_the_others() {
+    for (lasts_s, expected_s) in [(&[95, 90][..], 70), (&[95, 50], 40)] {
+        let lasts =
+            Vec::from_iter(lasts_s.iter().map(|s| LastSample::new(s * 1_000, Some(20_000))));
+        assert_eq!(Floor::of_new_series(100_000, lasts.iter()).values_ms, expected_s * 1_000);
+    }
+    assert_eq!(Floor::of_new_series(100_000, [].iter()), Floor::NONE);
+}
+
+#[test]
 fn a_successor_fills_the_gap_before_a_stale_marker() {
     let marker = Floor::after(LastSample::new(140_000, Some(40_000)));
     let floor = marker.or_after_value(LastSample::new(100_000, Some(15_000)));
