@@ -116,9 +116,11 @@ impl Ingester {
             let unlabeled = self.tally_of(self.read_unlabeled(server, kept).await).await?;
             if unlabeled.has_failed() {
                 let labeled = self.tally_of(self.read_labeled(server, kept).await).await?;
-                if (labeled.checked - labeled.foreign) * 4 > labeled.checked {
-                    self.note_failed_check(server, kept, unlabeled, true);
+                // A request with only new series shows nothing, so the next one is tried.
+                if (labeled.checked - labeled.foreign) * 4 <= labeled.checked {
+                    return Ok(());
                 }
+                self.note_failed_check(server, kept, unlabeled, true);
             }
         }
         findings.has_recalled = true;

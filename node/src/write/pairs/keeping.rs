@@ -87,8 +87,8 @@ impl Ingester {
     /// After an error the requests stay for the next pass.
     async fn work_off(&self, server: &Server, queue: &mut Queue, haste: Haste) {
         let worked = async {
-            if let Some(first) = queue.kept.front() {
-                self.recall(server, first, &mut queue.findings).await?;
+            if let Some(last) = queue.kept.back() {
+                self.recall(server, last, &mut queue.findings).await?;
             }
             self.store_due(server, queue, haste).await?;
             self.check_due(server, queue, haste).await?;

@@ -175,9 +175,9 @@ impl<'c> Seen<'c> {
     }
 
     /// A distance far beyond the lookback is no interval: the series has ended and come back.
-    fn is_slow(&self) -> bool {
+    fn is_slow(&self, seen: &[Seen<'_>]) -> bool {
         let slow_ms = SLOWEST_MS + 1..=LOOKBACK_MS + LOOKBACK_MS / 10;
-        self.has_value() && self.interval_ms().is_some_and(|ms| slow_ms.contains(&ms))
+        self.has_value() && self.interval_among(seen).is_some_and(|ms| slow_ms.contains(&ms))
     }
 
     /// The few distances of a copy that only fills gaps may be far longer than the interval.
@@ -293,7 +293,7 @@ impl<'s> Ranking<'s> {
         let first = &seen[0];
         let is_first = first.copy.server == self.servers[0].server;
         let is_slow = seen.iter().all(|it| it.has_value() || !it.is_current)
-            && seen.iter().any(Seen::is_slow);
+            && seen.iter().any(|it| it.is_slow(seen));
         if is_first && first.is_current && first.is_on_time(self.step.now_ms) || is_slow {
             return true;
         }
