@@ -205,6 +205,8 @@ class Installation:
             *(f"--rule-file={tenant}=other-rules.yml" for tenant in KUBERNETES_TENANTS),
             # These shorten days to minutes. All other timings are the defaults.
             "--tsdb.min-block-duration=2m",
+            # An election looks up the last five minutes in the head.
+            "--tsdb.window-grace=5m",
             "--tsdb.retention=10m",
             "--receive.accept-age=10m",
             "--debug.compact-range=10m",
