@@ -253,7 +253,8 @@ fn prometheus_has_the_same_rates_on_the_export_of_a_pair_whose_servers_restart()
     assert!(write::write(node.at.write, Some("a"), &all).expect("a response").is_success());
     let receiver = Prometheus::receiver(&program, cluster.folder());
     let url = format!("http://{}/api/v1/write", receiver.address);
-    export(node, Path::new(&url), &[]).unwrap();
+    let state = format!("--state-file={}", cluster.folder().join("state.json").display());
+    export(node, Path::new(&url), &[&state]).unwrap();
     for text in ["rate(c_total[5m])", "resets(c_total[10m])"] {
         // Prometheus 2 includes a sample at the very start of a range, so no step has one.
         let [here, there] = [node.at.http, receiver.address].map(|address| {

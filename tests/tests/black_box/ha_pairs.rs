@@ -160,8 +160,14 @@ fn a_twin_is_discarded_and_a_shard_is_stored() {
     // A node that stops checks what it keeps, and stores what the elected server has not passed.
     site.scrape("m", "twin", 113..124);
     site.scrape("third", "another", 117..118);
+    site.cluster.nodes[0].terminate();
+    // The elected server is alive, and repeats its last scrape until the node has stopped.
+    let last = [(series_of("m", "a", &[("n", "0")]), vec![(site.start_ms + 120_000, 120.0)])];
+    wait_for("the node to stop", LIMIT, || {
+        let response = write::write(site.node(0).at.write, Some(TENANT), &last);
+        response.map_or(Ok(()), |it| Err(it.body))
+    });
     let node = &mut site.cluster.nodes[0];
-    node.terminate();
     node.wait_end();
     node.start();
     node.wait_ready();
