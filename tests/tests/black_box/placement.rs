@@ -87,13 +87,17 @@ fn two_nodes_in_different_zones_fail(nodes: usize, tenants: usize) {
     }
     let sets = wait_placed(&cluster.nodes[0]);
     assert!(sets.values().all(|set| set.len() == 3), "{sets:?}");
-    let mut victims = sets["t0"].clone();
-    victims.retain(|name| *name != cluster.nodes[0].name);
-    victims.truncate(2);
-    let (hit, spared): (Vec<&str>, Vec<&str>) = tenants
-        .iter()
-        .map(String::as_str)
-        .partition(|tenant| victims.iter().all(|victim| sets[*tenant].contains(victim)));
+    // Node IDs are random, so half of the tenants may share the nodes of any one of them.
+    let choices = sets.values().map(|set| {
+        let others = set.iter().filter(|name| **name != cluster.nodes[0].name);
+        let victims = Vec::from_iter(others.take(2).cloned());
+        let (hit, spared): (Vec<&str>, Vec<&str>) = tenants
+            .iter()
+            .map(String::as_str)
+            .partition(|tenant| victims.iter().all(|victim| sets[*tenant].contains(victim)));
+        (victims, hit, spared)
+    });
+    let (victims, hit, spared) = choices.min_by_key(|(_, hit, _)| hit.len()).expect("a tenant");
     assert!(spared.len() > hit.len(), "{sets:?}");
 
     let workload = Workload::start(vec![at.write], &spared, 20);
@@ -101,7 +105,7 @@ fn two_nodes_in_different_zones_fail(nodes: usize, tenants: usize) {
     cluster.nodes.iter_mut().filter(|node| victims.contains(&node.name)).for_each(Node::kill);
     let killed_ms = now_ms();
     wait_for("an error that names the nodes", LIMIT, || {
-        let body = send(at.write, "t0", 0..100, now_ms()).body;
+        let body = send(at.write, hit[0], 0..100, now_ms()).body;
         let names_all = victims.iter().all(|name| body.contains(&format!("{name} is down")));
         if names_all { Ok(()) } else { Err(body) }
     });
@@ -117,7 +121,7 @@ fn two_nodes_in_different_zones_fail(nodes: usize, tenants: usize) {
     let history = workload.finish();
     assert_eq!(history.refused, Vec::<String>::new());
     assert_eq!(history.is_read_by(at.http), Ok(()));
-    let warning = read_back(at.http, "t0").expect_err("both of its copies may be down");
+    let warning = read_back(at.http, hit[0]).expect_err("both of its copies may be down");
     assert!(victims.iter().all(|name| warning.contains(name.as_str())), "{warning}");
 }
 
