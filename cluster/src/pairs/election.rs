@@ -125,9 +125,12 @@ fn open(pair: &Pair, servers: &Servers, round: &Round<'_>, closed_at: u64) -> Op
     if round.fenced < closed_at {
         return None;
     }
+    let unreported_ms = if round.is_complete { 0 } else { UNREPORTED_MS };
+    // Owners remember their responses by this time, so each term needs one of its own.
+    let least_ms = pair.current().overlap_until_ms.map_or(i64::MIN, |ms| ms + 1);
     let stored = servers.get(&pair.current().server).map(|seen| StoredUntil {
         newest_ms: seen.newest_ms,
-        overlap_until_ms: seen.last_ms + if round.is_complete { 0 } else { UNREPORTED_MS },
+        overlap_until_ms: least_ms.max(seen.last_ms + unreported_ms),
     });
     Some(PairChange::Open { switches: pair.switches(), stored, time_ms: round.now_ms })
 }

@@ -133,6 +133,20 @@ fn the_standby_takes_over_after_ten_seconds_and_a_step() {
 }
 
 #[test]
+fn each_term_has_a_later_overlap_although_its_predecessor_has_got_no_further() {
+    let mut leader = Leader::new();
+    leader.hear("a", START_MS + 9);
+    leader.hear("b", START_MS);
+    for (switches, successor, overlap_ms) in [(0, "b", 9), (1, "a", 10)] {
+        let close = PairChange::Close { switches, successor: successor.to_owned() };
+        leader.state.apply_change(2, &Change::Pair(key(), close));
+        leader.round(START_MS + 9);
+        let term = leader.state.pairs()[&key()].current();
+        assert_eq!(term.overlap_until_ms, Some(START_MS + overlap_ms));
+    }
+}
+
+#[test]
 fn a_new_leader_does_not_count_the_silence_so_far_as_a_step() {
     let mut leader = Leader::new();
     leader.hear("a", START_MS);

@@ -2,7 +2,8 @@
 //!
 //! Several nodes store the standby's kept requests, in any order, and each first asks the owners
 //! for the series' last sample. Once a later sample of the standby is stored, it would hide the gap
-//! before it. So an owner repeats its first response.
+//! before it. So an owner repeats its first response. Each switch begins with a later time than the
+//! last one, and may go on to earlier times, behind stale markers.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use tokio::time::Instant;
 
 /// All are forgotten after this time without a call. A switch takes seconds.
 const IDLE_MAX: Duration = Duration::from_secs(120);
-/// They take about 70 MB. Further series get the current response.
+/// They take about 100 MB. Further series get the current response.
 const SERIES_MAX: usize = 1_800_000;
 
 #[derive(Default)]
@@ -21,8 +22,9 @@ pub(super) struct FirstReadings(Mutex<Readings>);
 
 #[derive(Default)]
 struct Readings {
-    /// By a hash of the series and the time that was asked about.
-    all: KeyedMap<u64, Option<LastSample>>,
+    /// The latest time that was asked about, and the response, by series. Earlier ones are under a
+    /// hash of the series and both times.
+    all: KeyedMap<u64, (i64, Option<LastSample>)>,
     used: Option<Instant>,
 }
 
@@ -35,11 +37,15 @@ impl FirstReadings {
     ) -> Option<LastSample> {
         let Readings { all, used } = &mut *self.0.lock();
         *used = Some(Instant::now());
-        let key = id.0 as u64 ^ until_ms.cast_unsigned();
-        if all.len() >= SERIES_MAX && !all.contains_key(&key) {
-            return read();
+        let mut key = id.0 as u64;
+        if let Some((latest_ms, _)) = all.get(&key).filter(|(ms, _)| until_ms < *ms) {
+            key ^= (until_ms ^ latest_ms.rotate_left(32)).cast_unsigned();
         }
-        *all.entry(key).or_insert_with(read)
+        match all.get(&key) {
+            Some((ms, first)) if *ms == until_ms => *first,
+            None if all.len() >= SERIES_MAX => read(),
+            _ => all.entry(key).insert_entry((until_ms, read())).get().1,
+        }
     }
 
     /// Frees the memory after a switch.
@@ -62,9 +68,20 @@ mod tests {
         assert_eq!(readings.get(SeriesId(1), 10, || None), None);
         readings.forget_if_idle();
         assert_eq!(readings.get(SeriesId(1), 10, || later), None);
-        assert_eq!(readings.get(SeriesId(1), 20, || later), later);
         tokio::time::advance(IDLE_MAX).await;
         readings.forget_if_idle();
         assert_eq!(readings.get(SeriesId(1), 10, || later), later);
+    }
+
+    #[test]
+    fn the_next_switch_reads_all_times_again() {
+        let readings = FirstReadings::default();
+        for until_ms in [10, 11] {
+            let found = Some(LastSample::new(until_ms, None));
+            for stored in [found, None] {
+                assert_eq!(readings.get(SeriesId(1), until_ms, || stored), found);
+                assert_eq!(readings.get(SeriesId(1), 5, || stored), found);
+            }
+        }
     }
 }

@@ -58,7 +58,7 @@ pub trait Replicas: Send + Sync {
 pub enum Reading {
     /// What it has now.
     Current,
-    /// What it had when the node was first asked about that time, if that was lately.
+    /// What it had when the node was first asked about that time, during the same switch.
     First,
 }
 
