@@ -7,7 +7,7 @@ use proto::maps::FixedHasher;
 use proto::{SeriesId, is_stale};
 use storage::head::LastSample;
 
-use super::plan::{Lack, Tally, has_counterpart, is_abandoned, is_foreign, own_until_ms};
+use super::plan::{Lack, Tally, continued_by_ms, has_counterpart, is_foreign, own_until_ms};
 use super::{Kept, Server};
 use crate::metrics::Reason;
 use crate::write::builder::Built;
@@ -192,13 +192,14 @@ impl Ingester {
         let pair = state.pairs().get(&server.pair);
         let until_ms = pair.and_then(|it| own_until_ms(it, &server.name, kept.times.from_ms));
         let Some(until_ms) = until_ms else { return Ok(BTreeSet::new()) };
-        let now = Vec::from_iter(asked.iter().map(|(series, _)| (*series, self.now_ms())));
-        let newest = self.router.last_samples(request, &now, Reading::Current).await?;
-        let all =
-            asked.iter().zip(lasts).zip(newest).filter_map(|((&(series, ms), last), newest)| {
-                is_abandoned(ms, [(*last)?, newest?], until_ms).then_some(series)
-            });
-        Ok(all.collect())
+        let own = asked.iter().zip(lasts).filter_map(|(&(series, ms), last)| {
+            Some(((series, continued_by_ms(ms, (*last)?, until_ms)?), (*last)?.time_ms))
+        });
+        let (own, own_ms): (Vec<_>, Vec<_>) = own.unzip();
+        let later = self.router.last_samples(request, &own, Reading::Current).await?;
+        let all = own.into_iter().zip(own_ms).zip(later);
+        let same = all.filter(|((_, own_ms), later)| later.is_some_and(|it| it.time_ms == *own_ms));
+        Ok(same.map(|(((series, _), _), _)| series).collect())
     }
 
     fn note_failed_check(&self, server: &Server, kept: &Kept, tally: Tally, differs: bool) {

@@ -142,14 +142,13 @@ impl Ingester {
                 let Some(kept) = queue.kept.get_mut(at) else { return Ok(()) };
                 let first = routes.iter().find(|(times, _)| times.has(kept.times.from_ms));
                 let (times, route) = *first.expect("each time has a route");
+                let to_ms = standing.alike_until_ms(kept.times.from_ms, haste).min(times.to_ms);
+                let rest = kept.split_after(to_ms);
                 let step = match deleted_ms >= Some(kept.body.arrived_ms) {
                     true => Step::Drop,
                     false => kept.waiting(route, now_ms).step(standing, haste),
                 };
-                if times.to_ms < kept.times.to_ms {
-                    let mut rest = kept.clone();
-                    rest.times.from_ms = times.to_ms + 1;
-                    kept.times.to_ms = times.to_ms;
+                if let Some(rest) = rest {
                     queue.kept.insert(at + 1, rest);
                 }
                 match step {
@@ -223,6 +222,13 @@ impl Ingester {
 }
 
 impl Kept {
+    fn split_after(&mut self, to_ms: i64) -> Option<Kept> {
+        let mut rest = (to_ms < self.times.to_ms).then(|| self.clone())?;
+        rest.times.from_ms = to_ms + 1;
+        self.times.to_ms = to_ms;
+        Some(rest)
+    }
+
     fn waiting(&self, route: Route, now_ms: i64) -> Waiting {
         let age_ms = now_ms - self.body.arrived_ms;
         Waiting { route, newest_ms: self.times.to_ms, age_ms, is_stored: self.is_stored }

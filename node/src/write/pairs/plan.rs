@@ -136,20 +136,11 @@ pub(super) fn own_until_ms(pair: &Pair, server: &str, from_ms: i64) -> Option<i6
     until_ms.filter(|_| pair.terms().any(|term| term.server == server))
 }
 
-/// Whether the successor has not continued a series, as if it were another shard. `last` is its
-/// last sample up to `time_ms`.
-pub(super) fn is_abandoned(
-    time_ms: i64,
-    [last, newest]: [LastSample; 2],
-    own_until_ms: i64,
-) -> bool {
-    // A twin would have scraped the series, or ended it, an interval after the last sample.
-    let has_late_marker = newest.is_marker
-        && newest.interval_ms >= Some(newest.time_ms - last.time_ms)
-        && (newest.time_ms - time_ms).min(time_ms - last.time_ms) > OVERDUE_MS;
-    !last.is_marker
-        && last.time_ms <= own_until_ms.min(time_ms - 1)
-        && (newest.time_ms == last.time_ms || has_late_marker)
+/// By when a successor has continued or ended a series, if its `last` sample up to `time_ms` is the
+/// former server's own. Without another one by then, that sample hides a gap or another shard.
+pub(super) fn continued_by_ms(time_ms: i64, last: LastSample, own_until_ms: i64) -> Option<i64> {
+    let is_own = !last.is_marker && last.time_ms <= own_until_ms.min(time_ms - 1);
+    is_own.then(|| time_ms + (time_ms - last.time_ms) / 2)
 }
 
 /// Whether the elected server has not had a series lately. A gap, as from a restart, does not
@@ -245,6 +236,13 @@ impl Standing {
     /// Whether samples of this time say how the servers differ now. A backlog does not.
     pub fn is_recent(self, time_ms: i64) -> bool {
         self.elected_ms - time_ms < 2 * STANDBY_KEPT_MS
+    }
+
+    /// Up to when a request's samples share the fate of its first one. One of a backlog spans
+    /// minutes, and a node that stops need not store those that are ripe for a check.
+    pub fn alike_until_ms(self, from_ms: i64, haste: Haste) -> i64 {
+        let passed_ms = self.elected_ms - STANDBY_KEPT_MS;
+        if haste == Haste::Stopping && from_ms <= passed_ms { passed_ms } else { i64::MAX }
     }
 
     pub fn of(pair: Option<&Pair>, servers: &Servers, server: &str, now_ms: i64) -> Standing {

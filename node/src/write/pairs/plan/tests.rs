@@ -68,19 +68,22 @@ fn a_successor_fills_the_gap_before_a_stale_marker() {
 }
 
 #[test]
-fn a_former_servers_own_sample_is_no_counterpart_unless_the_series_goes_on() {
-    let last = LastSample::new(85_000, None);
-    for (newest_s, step_s, is_marker, expected) in [
-        (85, 0, false, true),
-        (160, 15, false, false),
-        (103, 18, true, false),
-        (115, 30, true, true),
-        (125, 15, true, false),
-    ] {
-        let mut newest = LastSample::new(newest_s * 1_000, Some(step_s * 1_000));
-        newest.is_marker = is_marker;
-        assert_eq!(is_abandoned(100_000, [last, newest], 90_000), expected, "{newest_s}");
+fn a_former_servers_own_sample_is_no_counterpart_unless_the_series_goes_on_in_time() {
+    for (last_s, is_marker, expected) in
+        [(84, false, Some(108_000)), (84, true, None), (95, false, None)]
+    {
+        let mut last = LastSample::new(last_s * 1_000, None);
+        last.is_marker = is_marker;
+        assert_eq!(continued_by_ms(100_000, last, 90_000), expected, "{last_s}");
     }
+}
+
+#[test]
+fn a_node_that_stops_divides_a_request_where_the_elected_server_has_passed_it() {
+    let standing = Standing { elected_ms: 160_000, ..Standing::default() };
+    assert_eq!(standing.alike_until_ms(70_000, Haste::Stopping), 100_000);
+    assert_eq!(standing.alike_until_ms(100_001, Haste::Stopping), i64::MAX);
+    assert_eq!(standing.alike_until_ms(70_000, Haste::None), i64::MAX);
 }
 
 #[test]
