@@ -29,6 +29,8 @@ const NAMED_MAX: usize = 1 << 16;
 const RETRY_MS_MAX: i64 = 60_000;
 /// The first samples of an HA pair after an outage can arrive out of order by so much.
 pub(crate) const REORDERED_MS_MAX: i64 = 10_000;
+/// A sender that is on time delivers a sample within this time.
+const ARRIVAL_MS: i64 = 10_000;
 /// Scrapes are early by up to this much.
 const JITTER_MS: i64 = 100;
 
@@ -92,8 +94,10 @@ pub(crate) struct Punctuality {
     /// Whether such a gap extends past the selector's end. Replicas are read at different moments,
     /// so a read may see one write request and miss the one before it.
     pub has_gap: bool,
-    /// Whether other nodes have run pieces of the query. Only some may have seen a write.
+    /// Whether other nodes have run pieces of the query.
     pub has_pieces: bool,
+    /// The latest stale marker up to the query's time.
+    pub ended_ms: Option<i64>,
     /// Whether too few sources responded.
     pub is_partial: bool,
 }
@@ -101,6 +105,13 @@ pub(crate) struct Punctuality {
 impl Punctuality {
     pub(crate) fn due_ms(&self) -> Option<i64> {
         self.metrics.values().filter_map(|metric| metric.due_ms).max()
+    }
+
+    /// Whether only some pieces may have seen a write that was arriving. An overdue sample usually
+    /// shows that, but the series that replaces an ended one is never due.
+    pub(crate) fn may_be_torn(&self, read_ms: i64, has_waited: bool) -> bool {
+        let has_just_ended = self.ended_ms.is_some_and(|ms| read_ms - ms < ARRIVAL_MS);
+        self.has_pieces && self.due_ms().is_none() && (has_waited || has_just_ended)
     }
 }
 
@@ -132,6 +143,7 @@ pub(crate) struct Evidence {
     values: usize,
     gap_ms: Option<i64>,
     has_gap: bool,
+    ended_ms: Option<i64>,
     #[serde(skip)]
     has_pieces: bool,
     /// Set if the series are of several tenants, which share no sender.
@@ -205,6 +217,9 @@ impl Evidence {
         }
         let past = &columns.values[..columns.timestamps.partition_point(|ms| *ms <= end_ms)];
         self.values += past.iter().filter(|value| !is_stale(**value)).count();
+        if past.last().is_some_and(|last| is_stale(*last)) {
+            self.ended_ms = self.ended_ms.max(Some(columns.timestamps[past.len() - 1]));
+        }
         if let Some(gap) = gap_at(columns, end_ms) {
             self.gap_ms = self.gap_ms.max(Some(gap.start));
             self.has_gap |= gap.end > end_ms;
@@ -238,6 +253,7 @@ impl Evidence {
         self.values += other.values;
         self.gap_ms = self.gap_ms.max(other.gap_ms);
         self.has_gap |= other.has_gap;
+        self.ended_ms = self.ended_ms.max(other.ended_ms);
         self.has_pieces = true;
         self.senders.merge(other.senders);
         if let Some(labels) = &other.unnamed {
@@ -276,6 +292,7 @@ impl Evidence {
             gap_ms,
             has_gap,
             has_pieces,
+            ended_ms,
             ..
         } = self;
         let missing = silent.iter().filter_map(|it| Some((it.hash?, it.due_ms))).collect();
@@ -291,6 +308,7 @@ impl Evidence {
             gap_ms,
             has_gap,
             has_pieces,
+            ended_ms,
             is_partial,
         }
     }

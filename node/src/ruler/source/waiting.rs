@@ -48,13 +48,15 @@ impl TenantSource<'_> {
             if found.1.has_gap && !std::mem::replace(&mut has_seen_gap, true) {
                 continue;
             }
-            // The write that ends a wait may still be on its way to the nodes of other pieces.
-            let has_arrived = waited_ms > 0 && found.1.has_pieces && found.1.due_ms().is_none();
-            if has_arrived && !std::mem::replace(&mut has_seen_arrival, true) {
+            let read_ms = now_ms - millis(began.elapsed());
+            if found.1.may_be_torn(read_ms, waited_ms > 0)
+                && !std::mem::replace(&mut has_seen_arrival, true)
+            {
                 continue;
             }
-            let read_ms = now_ms - millis(began.elapsed());
-            let terms = Terms { settles_ms: self.settles_ms(found.1.due_ms(), now_ms), ..terms };
+            // A standby's samples that are stored with their label turn an overdue one into a gap.
+            let lacking_ms = found.1.due_ms().max(found.1.gap_ms);
+            let terms = Terms { settles_ms: self.settles_ms(lacking_ms, now_ms), ..terms };
             let decision = self.met.lock().wait.decide(&found.1, terms, read_ms..now_ms);
             let left_ms = match decision {
                 Decision::Use => {
