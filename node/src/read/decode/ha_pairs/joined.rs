@@ -220,7 +220,9 @@ fn filled(copies: &[ServerCopy], main: usize, is_counter: bool) -> Vec<Pick> {
             let near_ms = if before_ms == i64::MIN { after_ms } else { before_ms };
             let interval_ms = interval_near(copies, near_ms).unwrap_or(LOOKBACK_MS);
             let gap = Gap::between(before_ms, after_ms, interval_ms);
-            if distance_ms > gap_ms(interval_ms) && gap.is_filled_by(&values_ms, interval_ms) {
+            let is_filled = gap.is_filled_by(&values_ms, interval_ms)
+                || after_ms == i64::MAX && is_counter && outlasts(own, &copies[main]);
+            if distance_ms > gap_ms(interval_ms) && is_filled {
                 let before = next.checked_sub(1).map(|at| all[at]);
                 let after = (next < known).then(|| all[next]);
                 let apart =
@@ -236,6 +238,13 @@ fn filled(copies: &[ServerCopy], main: usize, is_counter: bool) -> Vec<Pick> {
         all.sort_by_key(|it| it.time_ms(copies));
     }
     all
+}
+
+/// Whether only the other server has marked the series. Its next scrape is yet to come.
+fn outlasts(own: &ServerCopy, other: &ServerCopy) -> bool {
+    let goes_on =
+        |it: &ServerCopy| it.samples.len().checked_sub(1).is_some_and(|at| it.is_value(at));
+    goes_on(own) && !goes_on(other)
 }
 
 /// Whether two values of different servers can both be sent. `rate` stops short of an edge that is

@@ -83,7 +83,12 @@ pub(super) fn patience_ms(interval_ms: i64) -> i64 {
 
 /// Whether all servers of the group have a current value of the series.
 pub(super) fn is_unanimous(copies: &[ServerCopy], group: &dyn Group, step: Step) -> bool {
-    seen_at(copies, step).iter().filter(|it| it.has_value()).count() == group.servers().len()
+    have_all(&seen_at(copies, step), group)
+}
+
+fn have_all(seen: &[Seen<'_>], group: &dyn Group) -> bool {
+    let having = seen.iter().filter(|it| it.has_value() && !it.precedes_return(seen));
+    having.count() == group.servers().len()
 }
 
 /// The sample that a step shows of a series.
@@ -98,7 +103,7 @@ pub(super) fn shown(
     {
         return Ok(None);
     }
-    let is_shown = seen.iter().filter(|it| it.has_value()).count() == group.servers().len()
+    let is_shown = have_all(&seen, group)
         || planted!("successor-ends-nothing")
         || Ranking::of(&*group.scrapes_at(step.now_ms)?, &seen, step).shows(&seen);
     Ok(is_shown.then_some(value))
@@ -199,6 +204,19 @@ impl<'c> Seen<'c> {
         let age_ms_max = || self.interval_among(seen).unwrap_or(DELIVERY_MS).saturating_mul(2);
         seen.iter().any(has_marked)
             && seen.iter().any(|it| it.has_value() && it.last_ms() - self.last_ms() > age_ms_max())
+    }
+
+    /// Whether no server had the series for a while after this value, and another has it again.
+    fn precedes_return(&self, seen: &[Seen<'_>]) -> bool {
+        let last_ms = self.last_ms();
+        let has_newer = |ms: i64| seen.iter().any(|it| it.has_value() && it.last_ms() > ms);
+        if !has_newer(last_ms.saturating_add(PATIENCE_MS)) {
+            return false;
+        }
+        let pause_ms = patience_ms(self.interval_among(seen).unwrap_or(DELIVERY_MS));
+        let until_ms = last_ms.saturating_add(pause_ms);
+        has_newer(until_ms)
+            && seen.iter().all(|it| it.copy.within(last_ms + 1, until_ms).is_empty())
     }
 
     /// Whether its last two samples are values of consecutive scrapes.
@@ -315,10 +333,14 @@ impl<'s> Ranking<'s> {
                 }
             };
             !may_object
-                || theirs.is_some_and(Seen::has_value)
+                || theirs.is_some_and(|it| {
+                    it.has_value() && (!it.precedes_return(seen) || self.is_fresh(it, seen))
+                })
                 || has_outlasted(best, other, theirs)
                 || match theirs {
-                    Some(marker) => fresh.is_some() && self.may_have_failed(other, marker),
+                    Some(last) => {
+                        fresh.is_some() && !last.has_value() && self.may_have_failed(other, last)
+                    }
                     None => {
                         fresh.is_some() && is_older_than_import(best, other)
                             || self.are_shards(self.ranked(best), other)

@@ -71,6 +71,9 @@ fn a_step_shows_the_series_of_the_first_steady_server() {
 fn a_version_that_returns_waits_for_the_leader_although_that_has_lost_its_stale_marker() {
     let node = pair("1 1 - 2 2 2 1 1", "1 1 2 2 2 1 1 1");
     assert_eq!(shown(&node, 12), "1 1 1 1 2 2 2 2 2 2 1 1");
+    // No other server has marked it either.
+    let node = pair("1 1 2 - 1 1 1 1 2 2", "1 1 1 1 1 1 1 2 2 2");
+    assert!(shown(&node, 16).ends_with(" 1 1 1 1 1 1 2 2"), "{}", shown(&node, 16));
 }
 
 #[test]
