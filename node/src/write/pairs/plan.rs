@@ -12,6 +12,8 @@ use crate::write::request::AcceptedTime;
 pub(super) const MARGIN_MS_MAX: i64 = 5_000;
 /// The same for a series that shows no interval.
 const MARGIN_MS_UNKNOWN: i64 = 1_000;
+/// A guess that is too short only stores a sample with its label.
+const INTERVAL_MS_UNKNOWN: i64 = 15_000;
 /// A series counts as stored for this long after a sample, at most: the lookback of queries.
 const REACH_MS_MAX: i64 = 5 * 60_000;
 /// A scrape of the elected server is missing when its other samples are this much newer.
@@ -136,11 +138,12 @@ pub(super) fn own_until_ms(pair: &Pair, server: &str, from_ms: i64) -> Option<i6
     until_ms.filter(|_| pair.terms().any(|term| term.server == server))
 }
 
-/// By when a successor has continued or ended a series, if its `last` sample up to `time_ms` is the
-/// former server's own. Without another one by then, that sample hides a gap or another shard.
+/// By when a successor has continued or ended a series, if its `last` sample up to `time_ms` may be
+/// the former server's own. Without another one by then, that sample hides a gap or another shard.
 pub(super) fn continued_by_ms(time_ms: i64, last: LastSample, own_until_ms: i64) -> Option<i64> {
-    let is_own = !last.is_marker && last.time_ms <= own_until_ms.min(time_ms - 1);
-    is_own.then(|| time_ms + (time_ms - last.time_ms) / 2)
+    let may_be_own = !last.is_marker && last.time_ms <= own_until_ms.min(time_ms - 1);
+    let interval_ms = last.interval_ms.unwrap_or(INTERVAL_MS_UNKNOWN).max(time_ms - last.time_ms);
+    may_be_own.then(|| last.time_ms + interval_ms * 3 / 2)
 }
 
 /// Whether the elected server has not had a series lately. A gap, as from a restart, does not

@@ -69,9 +69,12 @@ fn a_successor_fills_the_gap_before_a_stale_marker() {
 
 #[test]
 fn a_former_servers_own_sample_is_no_counterpart_unless_the_series_goes_on_in_time() {
-    for (last_s, is_marker, expected) in
-        [(84, false, Some(108_000)), (84, true, None), (95, false, None)]
-    {
+    for (last_s, is_marker, expected) in [
+        (84, false, Some(108_000)),
+        (89, false, Some(111_500)),
+        (84, true, None),
+        (95, false, None),
+    ] {
         let mut last = LastSample::new(last_s * 1_000, None);
         last.is_marker = is_marker;
         assert_eq!(continued_by_ms(100_000, last, 90_000), expected, "{last_s}");
