@@ -82,6 +82,8 @@ struct Arrived {
     endings: Vec<(Server, endings::Endings)>,
     /// When the node began to stop.
     stopping_ms: Option<i64>,
+    /// When it last looked into a request that it could not keep.
+    recalled_ms: i64,
 }
 
 impl Default for Standbys {

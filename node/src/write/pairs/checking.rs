@@ -24,6 +24,8 @@ const CAREFUL_MS: i64 = 3 * 60_000;
 /// A target is named when checks this far apart have missed the same series of it. Pods that come
 /// and go differ for a shorter time.
 const LASTING_MS: i64 = 5 * 60_000;
+/// A node looks into one of the requests that it cannot keep this often.
+const RECALL_EVERY_MS: i64 = 1_000;
 /// Most series of a server that are remembered, and for how long after their last miss.
 const SUSPECTS_MAX: usize = 256;
 const SUSPECT_MS_MAX: i64 = 10 * 60_000;
@@ -125,6 +127,21 @@ impl Ingester {
         }
         findings.has_recalled = true;
         Ok(())
+    }
+
+    /// A request that does not fit into memory gets no check, and its server may be a shard all the
+    /// same. Call this before the request is stored.
+    pub(super) async fn recall_unkept(&self, server: &Server, kept: &Kept) {
+        let now_ms = self.now_ms();
+        {
+            let recalled_ms = &mut self.router.standbys().arrived.lock().recalled_ms;
+            if now_ms - *recalled_ms < RECALL_EVERY_MS {
+                return;
+            }
+            *recalled_ms = now_ms;
+        }
+        // After a failure, a later request takes its place.
+        let _ = self.recall(server, kept, &mut Findings::default()).await;
     }
 
     /// Counts the series of a request that have no recent sample.

@@ -127,6 +127,9 @@ impl Ingester {
                     self.metrics.count_standby_samples(&body.tenant, counted.numbers.samples);
                     continue;
                 }
+                if !differs {
+                    self.recall_unkept(server, &own).await;
+                }
                 route = Route::Labeled;
             }
             let outcome = self.release(server, &own, route, Limited::AsSent).await?;
