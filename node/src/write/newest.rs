@@ -13,6 +13,8 @@ use tokio::time::{Duration, timeout};
 
 use super::replica::{Reading, Replicas};
 use super::router::View;
+use super::split::Group;
+use super::tally::FALLBACKS_MAX;
 
 /// The replicas to ask, and for how long.
 pub(super) struct Owners<'a> {
@@ -32,24 +34,37 @@ pub(super) struct Lookup {
 }
 
 impl Owners<'_> {
-    /// The owners of a shard that are likely to respond in time.
+    fn group_of(&self, route: SeriesId) -> &Group {
+        let View { ring, seed, width, .. } = self.view;
+        &ring.groups[ring.group_of(route, proto::ids::tenant_start(*seed), *width)]
+    }
+
+    /// Those of the nodes that are likely to respond in time.
+    fn among<'n>(&'n self, nodes: &'n [NodeId]) -> impl Iterator<Item = NodeId> {
+        let nodes = nodes.iter().copied();
+        nodes.filter(|node| self.view.live.contains(node) && !self.slow.contains(node))
+    }
+
     fn of(&self, route: SeriesId) -> impl Iterator<Item = NodeId> {
-        let View { ring, live, seed, width } = self.view;
-        let group = ring.group_of(route, proto::ids::tenant_start(*seed), *width);
-        let owners = ring.groups[group].owners.iter().copied();
-        owners.filter(|node| live.contains(node) && !self.slow.contains(node))
+        self.among(&self.group_of(route).owners)
     }
 
     /// For each lookup, the last sample on any owner. `None` unless an owner of each has responded.
+    ///
+    /// A switch also asks the likely fallbacks. In a rolling restart, one of them may have the only
+    /// reachable copy of the last sample, and the successor would store an earlier one.
     pub(super) async fn last(
         &self,
         tenant: &TenantName,
         lookups: &[Lookup],
         reading: Reading,
     ) -> Option<Vec<Option<LastSample>>> {
+        let fallbacks = if reading == Reading::First { FALLBACKS_MAX } else { 0 };
+        let groups = Vec::from_iter(lookups.iter().map(|lookup| self.group_of(lookup.route)));
         let mut by_node: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        for (at, lookup) in lookups.iter().enumerate() {
-            self.of(lookup.route).for_each(|node| by_node.entry(node).or_default().push(at));
+        for (at, Group { owners, reserves }) in groups.iter().enumerate() {
+            let nodes = self.among(owners).chain(self.among(reserves).take(fallbacks));
+            nodes.for_each(|node| by_node.entry(node).or_default().push(at));
         }
         let calls = by_node.iter().map(|(node, positions)| async move {
             let asked = positions.iter().map(|at| (lookups[*at].id, lookups[*at].until_ms));
@@ -57,17 +72,18 @@ impl Owners<'_> {
             timeout(self.time_limit, self.replicas.last(*node, tenant, &asked, reading)).await
         });
         let responses = join_all(calls).await;
-        let mut lasts: Vec<Option<Option<LastSample>>> = vec![None; lookups.len()];
-        for (positions, response) in by_node.values().zip(responses) {
+        let mut lasts: Vec<Option<LastSample>> = vec![None; lookups.len()];
+        let mut has_owner = vec![false; lookups.len()];
+        for ((node, positions), response) in by_node.iter().zip(responses) {
             let Ok(Ok(found)) = response else { continue };
-            positions.iter().for_each(|at| _ = lasts[*at].get_or_insert_default());
+            positions.iter().for_each(|at| has_owner[*at] |= groups[*at].owners.contains(node));
             for (index, last) in found {
                 let Some(at) = positions.get(index as usize).copied() else { continue };
-                let both = lasts[at].flatten().into_iter().chain([last]);
-                lasts[at] = Some(both.max_by_key(|it| (it.time_ms <= lookups[at].until_ms, *it)));
+                let both = lasts[at].into_iter().chain([last]);
+                lasts[at] = both.max_by_key(|it| (it.time_ms <= lookups[at].until_ms, *it));
             }
         }
-        lasts.into_iter().collect()
+        (!has_owner.contains(&false)).then_some(lasts)
     }
 
     /// The newest timestamp of each series on any owner, or `i64::MIN` for a new series. If no
