@@ -115,8 +115,15 @@ impl Floor {
         Floor { values_ms: end_ms.max(time_ms + margin_ms), markers_ms: end_ms - early_ms, end_ms }
     }
 
-    /// For a series whose last sample is a stale marker, which may be a standby's and follow a gap.
-    pub fn or_after_value(self, value: LastSample) -> Floor {
+    /// For a series whose last sample is a stale marker. That may be a standby's and follow a gap,
+    /// or the last server may not have delivered the series that replaces it by `until_ms`.
+    /// Otherwise the end stays where that other series begins.
+    pub fn or_after_value(self, value: LastSample, until_ms: i64) -> Floor {
+        let marker_ms = self.end_ms - 1;
+        let gap_ms = value.interval_ms.map(|ms| ms * 3 / 2);
+        if gap_ms.is_some_and(|ms| marker_ms - value.time_ms <= ms && until_ms - marker_ms > ms) {
+            return self;
+        }
         let values_ms = self.values_ms.min(Floor::after(value).values_ms);
         Floor { values_ms, markers_ms: self.markers_ms.min(values_ms), ..self }
     }

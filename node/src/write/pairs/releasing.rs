@@ -69,10 +69,10 @@ impl Ingester {
         // Each standby may have added a marker.
         for _ in 1..SERVERS_MAX {
             let earlier = self.router.last_samples(&request, &ended, Reading::First).await?;
-            for ((at, until_ms), last) in std::mem::take(&mut ended).into_iter().zip(earlier) {
-                match (last.filter(|it| it.time_ms <= until_ms), floors.get_mut(&request.ids[at])) {
+            for ((at, asked_ms), last) in std::mem::take(&mut ended).into_iter().zip(earlier) {
+                match (last.filter(|it| it.time_ms <= asked_ms), floors.get_mut(&request.ids[at])) {
                     (Some(last), _) if last.is_marker => ended.push((at, last.time_ms - 1)),
-                    (Some(value), Some(floor)) => *floor = floor.or_after_value(value),
+                    (Some(value), Some(floor)) => *floor = floor.or_after_value(value, until_ms),
                     _ => {}
                 }
             }

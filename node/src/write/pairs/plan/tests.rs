@@ -63,8 +63,16 @@ fn a_series_is_new_only_as_far_as_the_last_server_has_delivered_the_others() {
 #[test]
 fn a_successor_fills_the_gap_before_a_stale_marker() {
     let marker = Floor::after(LastSample::new(140_000, Some(40_000)));
-    let floor = marker.or_after_value(LastSample::new(100_000, Some(15_000)));
+    let floor = marker.or_after_value(LastSample::new(100_000, Some(15_000)), 180_000);
     assert_eq!(floor, Floor { values_ms: 105_000, markers_ms: 105_000, end_ms: 140_001 });
+}
+
+#[test]
+fn a_successor_leaves_an_end_alone_that_the_last_server_has_delivered_in_full() {
+    let marker = Floor::after(LastSample::new(120_000, Some(20_000)));
+    let value = LastSample::new(100_000, Some(15_000));
+    assert_eq!(marker.or_after_value(value, 150_000), marker);
+    assert_eq!(marker.or_after_value(value, 135_000).markers_ms, 105_000);
 }
 
 #[test]
