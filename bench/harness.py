@@ -135,9 +135,15 @@ class Server:
         # Linux' number for the CPU clock of another process.
         return time.clock_gettime(~self.process.pid << 3 | 2)
 
-    def peak_mib(self) -> int:
+    def memory_mib(self, field: str) -> int:
         status = Path(f"/proc/{self.process.pid}/status").read_text(encoding="utf-8")
-        return int(status.split("VmHWM:")[1].split()[0]) // 1024
+        return int(status.split(f"{field}:")[1].split()[0]) // 1024
+
+    def peak_mib(self) -> int:
+        return self.memory_mib("VmHWM")
+
+    def reset_peak(self) -> None:
+        Path(f"/proc/{self.process.pid}/clear_refs").write_text("5", encoding="utf-8")
 
 
 class Node(Server):

@@ -6,11 +6,13 @@ from pathlib import Path
 
 from harness import GRANARY, running
 
-from . import cold, endpoints, packed, reads, typical, writes
+from . import cold, endpoints, packed, reads, refresh, typical, writes
 from .rivals import Programs
 from .table import Table
 
 PARTS = {
+    "refresh-days": refresh.days,
+    "refresh-month": refresh.month,
     "typical-hour": typical.part(typical.HOUR),
     "typical-days": typical.part(typical.DAYS),
     "typical-month": typical.part(typical.MONTH),

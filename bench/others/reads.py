@@ -35,15 +35,22 @@ REGEX = 'process_memory_bytes{pod=~"service-7-.*",area=~".*-[12]"}'
 class Call:
     """A request that is sent again and again, over one connection to each server."""
 
-    def __init__(self, path: str, form: dict[str, object]) -> None:
+    def __init__(self, path: str, form: dict[str, object], has_cache: bool = False) -> None:
+        if path == "query_range" and not has_cache:
+            form = form | {"nocache": 1}
         self.url = f"/api/v1/{path}?{urllib.parse.urlencode(form)}"
         self.connections: dict[int, http.client.HTTPConnection] = {}
 
-    def send(self, server: Server) -> bytes:
-        if server.port not in self.connections:
+    def connect(self, servers: Sequence[Server]) -> None:
+        for server in (server for server in servers if server.port not in self.connections):
             self.connections[server.port] = http.client.HTTPConnection("127.0.0.1", server.port)
+            self.connections[server.port].connect()
+
+    def send(self, server: Server, is_compressed: bool = False) -> bytes:
+        self.connect([server])
         connection = self.connections[server.port]
-        connection.request("GET", server.query_prefix + self.url)
+        headers = {"Accept-Encoding": "gzip"} if is_compressed else {}
+        connection.request("GET", server.query_prefix + self.url, headers=headers)
         answer = connection.getresponse()
         body = answer.read()
         if answer.status != 200:

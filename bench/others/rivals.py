@@ -1,4 +1,4 @@
-"""Starts the other servers, on loopback and without caches of answers."""
+"""Starts the other servers, on loopback."""
 
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -21,13 +21,18 @@ class Programs:
     victoria_cluster: str = ""
     # Another build of granary.
     before: str = ""
+    # Only for a load that is live. Others repeat a query to measure how long it takes.
+    has_caches: bool = False
+
+    def search_flags(self) -> tuple[str, ...]:
+        return () if self.has_caches else ("-search.disableCache", "-search.latencyOffset=0s")
 
     def start_victoria(self, directory: Path, *flags: str) -> Server:
         port = PORT + 50
         data = directory / "victoria"
         command = [self.victoria, f"-storageDataPath={data}", "-retentionPeriod=2",
-                   f"-httpListenAddr=127.0.0.1:{port}", "-search.disableCache",
-                   "-search.latencyOffset=0s", "-search.maxQueryDuration=600s", *flags]
+                   f"-httpListenAddr=127.0.0.1:{port}", *self.search_flags(),
+                   "-search.maxQueryDuration=600s", *flags]
         return Server(command, data, port, f"http://127.0.0.1:{port}/api/v1/write")
 
     def start_prometheus(self, directory: Path, *flags: str) -> Server:
@@ -59,7 +64,7 @@ class Programs:
         return [store, query]
 
 
-def start_victoria_cluster(programs: Path, directory: Path, size: int, slots: Iterator[int], dedup: str,
+def start_victoria_cluster(programs: Programs, directory: Path, size: int, slots: Iterator[int], dedup: str,
                            *insert_flags: str) -> list[Server]:
     """A vmselect, a vminsert, and `size` storage nodes with two copies."""
     def start(program: str, *flags: str) -> Server:
@@ -69,7 +74,8 @@ def start_victoria_cluster(programs: Path, directory: Path, size: int, slots: It
         if program == "vmstorage":
             flags += (f"-storageDataPath={data}", f"-vminsertAddr=127.0.0.1:{port + 1}",
                       f"-vmselectAddr=127.0.0.1:{port + 2}")
-        return Server([str(programs / program), f"-httpListenAddr=127.0.0.1:{port}", *flags], data, port)
+        path = Path(programs.victoria_cluster) / program
+        return Server([str(path), f"-httpListenAddr=127.0.0.1:{port}", *flags], data, port)
 
     storage = [start("vmstorage", dedup, "-retentionPeriod=2", "-storage.vminsertConnsShutdownDuration=1s")
                for _ in range(size)]
@@ -78,7 +84,7 @@ def start_victoria_cluster(programs: Path, directory: Path, size: int, slots: It
     insert = start("vminsert", "-replicationFactor=2", *insert_flags,
                    *(f"-storageNode=127.0.0.1:{server.port + 1}" for server in storage))
     insert.write_url = f"http://127.0.0.1:{insert.port}/insert/0/prometheus/api/v1/write"
-    select = start("vmselect", "-replicationFactor=2", dedup, "-search.disableCache", "-search.latencyOffset=0s",
+    select = start("vmselect", "-replicationFactor=2", dedup, *programs.search_flags(),
                    *(f"-storageNode=127.0.0.1:{server.port + 2}" for server in storage))
     select.query_prefix = "/select/0/prometheus"
     return [select, insert, *storage]

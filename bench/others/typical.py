@@ -130,7 +130,7 @@ def start(directory: Path, programs: Programs, span: Span, *flags: str) -> list[
              Installation(VICTORIA, 1, own, [programs.start_victoria(own, dedup, relabel)])]
     if programs.victoria_cluster:
         own = own_directory(VICTORIA, 3)
-        servers = start_victoria_cluster(Path(programs.victoria_cluster), own, 3, slots, dedup, relabel)
+        servers = start_victoria_cluster(programs, own, 3, slots, dedup, relabel)
         found.append(Installation(VICTORIA, 3, own, servers))
     if programs.before:
         found += (granary(BEFORE, nodes, programs.before) for nodes in (1, 3))
