@@ -65,6 +65,7 @@ use parking_lot::Mutex;
 use proto::SampleBatch;
 
 use crate::StorageError;
+use crate::changes::ChangeLog;
 use chunk_files::{ChunkFiles, Extent};
 use exemplars::Exemplars;
 use memory::Memory;
@@ -263,6 +264,11 @@ impl Head {
     /// The head's journal. Its driver commits frames, and callers wait until they are durable.
     pub fn journal(&self) -> &Arc<Journal> {
         &self.journal
+    }
+
+    /// Which samples have come or gone.
+    pub fn changes(&self) -> &ChangeLog {
+        &self.shared.changes
     }
 
     /// Free bytes of the disk, if known.

@@ -4,6 +4,7 @@
 pub mod block;
 pub mod bucket;
 pub mod budget;
+pub mod changes;
 pub mod chunk;
 pub mod cut;
 pub mod erase;

@@ -20,6 +20,7 @@ use super::{
     Block, BlockMeta, CREATION_SUFFIX, ReadOptions, SelectionCache, TimeFile, at_once,
     merge_series, read_meta,
 };
+use crate::changes::Changed;
 use crate::series::{Selection, SeriesChunks};
 use crate::{PackedSeries, StorageError};
 use metas::Metas;
@@ -277,8 +278,23 @@ impl LocalBlocks {
             return Ok(());
         }
         self.kept_since.write(time_ms)?;
-        self.state.lock().kept_since_ms = Some(time_ms);
+        let mut state = self.state.lock();
+        state.kept_since_ms = Some(time_ms);
+        // Reads now take more blocks from the bucket, and those may reach far beyond this time.
+        state.metas.changes.add_everything();
         Ok(())
+    }
+
+    /// See [`ChangeLog::since`](crate::changes::ChangeLog::since). `None` while
+    /// [a filter](LocalBlocks::filter_reads) hides a selected block, since no log follows that.
+    pub fn changes_since(&self, token: Option<u64>, selection: &Selection) -> Option<Changed> {
+        let state = self.state.lock();
+        let changed = state.metas.changes.since(token, selection);
+        let mut metas = state.metas.select(selection);
+        drop(state);
+        let count = metas.len();
+        self.read_filter.get().into_iter().for_each(|filter| filter(&mut metas));
+        (metas.len() == count).then_some(changed)
     }
 
     /// Records durably that a bucket has the whole block. The bucket alone does not show it later,

@@ -21,6 +21,7 @@ use crate::block::damage::is_damage;
 use crate::block::format::{INDEX_FILE, segment_path};
 use crate::block::reader::BlockReader;
 use crate::block::{ForeignBlocks, ReadOptions, SelectionCache};
+use crate::changes::ChangeLog;
 use crate::objstore::Bucket;
 use crate::series::Selection;
 use crate::{PackedSeries, StorageError};
@@ -45,6 +46,7 @@ pub struct BucketIndex {
     pub(super) open: Cache<Ulid, BlockReader>,
     pub(super) pages: Arc<Pages>,
     selections: Option<Arc<SelectionCache>>,
+    changes: ChangeLog,
     /// See [`BucketIndex::opening_of`].
     opening: Mutex<BTreeMap<Ulid, Arc<tokio::sync::Mutex<()>>>>,
 }
@@ -65,6 +67,7 @@ impl BucketIndex {
             open,
             pages,
             selections: None,
+            changes: ChangeLog::default(),
         }
     }
 
@@ -108,6 +111,11 @@ impl BucketIndex {
     /// Rises whenever blocks come or go.
     pub fn version(&self) -> u64 {
         self.state.lock().version
+    }
+
+    /// Which blocks have come or gone.
+    pub fn changes(&self) -> &ChangeLog {
+        &self.changes
     }
 
     /// Rises whenever a damaged block is repaired or deleted. A selection that is under way may
@@ -289,6 +297,7 @@ impl BucketIndex {
         next.repairs = state.repairs + u64::from(is_repaired);
         next.version = state.version + u64::from(report.added + report.removed > 0);
         let before = std::mem::replace(&mut *state, next);
+        state.log_changes(&before, &self.changes);
         drop(state);
         // Blocks of others may belong to another tenant now.
         let reopened = before.blocks.values().filter(|readable| !readable.block.is_of_nodes);

@@ -14,6 +14,7 @@ use super::origin::{Origin, split_blocks};
 use super::resolution::needed;
 use crate::block::damage::{Damage, DamagedBlocks};
 use crate::block::{NoTenant, ReadOptions};
+use crate::changes::ChangeLog;
 use crate::series::Selection;
 
 /// How long a block is read after it was marked for deletion, if no other has its samples. Thanos
@@ -193,6 +194,25 @@ impl ReadableBlocks {
         all.find_merged();
         all.find_cut_off(listing);
         all
+    }
+
+    /// Records the blocks in which it differs from an earlier list.
+    pub(super) fn log_changes(&self, earlier: &ReadableBlocks, log: &ChangeLog) {
+        if journal::planted!("cache-misses-the-bucket") {
+            return;
+        }
+        if self.options != earlier.options {
+            return log.add_everything();
+        }
+        for (own, other) in [(self, earlier), (earlier, self)] {
+            let only_own = own.blocks.iter().filter(|(ulid, _)| !other.blocks.contains_key(ulid));
+            for (_, Readable { block, tenant, .. }) in only_own {
+                log.add(
+                    tenant,
+                    block.min_time..=block.max_time.saturating_add(block.resolution_ms),
+                );
+            }
+        }
     }
 
     /// A tenant that lacks selected samples until its shortened retention is corrected.

@@ -487,6 +487,7 @@ impl<S: Stage> Append<'_, S> {
             }
         }
         self.apply_histograms(&slots, frame);
+        self.shared.changes.add_record(&self.record);
         if let Some(slot) = slots.first() {
             let tenant = self.partition.hot.at(*slot).tenant;
             let applied = std::mem::take(&mut self.partition.scratch.applied);

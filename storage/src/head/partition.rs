@@ -31,6 +31,8 @@ pub struct Shared {
     pub memory: Memory,
     /// Series of each tenant.
     pub tenants: TenantCounts,
+    /// Locked after a partition, never before one.
+    pub changes: crate::changes::ChangeLog,
     /// Cluster time of the last [`super::Head::observe_time`], milliseconds; `i64::MIN` before.
     pub now_ms: AtomicI64,
     /// The first of these times; `i64::MAX` before.

@@ -158,6 +158,8 @@ impl Head {
             }
             self.stage(number, &Frame::Drop(id))?;
             partition.parts.hide(id);
+            let end_ms = id.window_start_ms.saturating_add(self.window_ms());
+            self.changes().add_for_all(id.window_start_ms..=end_ms);
         }
         let spilling = self.spilling.lock();
         self.chunk_files.retire(id, self.journal().last_staged());

@@ -7,6 +7,7 @@ use proto::TenantName;
 use ulid::Ulid;
 
 use crate::block::{BlockMeta, ReadOptions};
+use crate::changes::ChangeLog;
 use crate::series::Selection;
 
 /// About how much memory a block takes, with its entries in the node's other tables.
@@ -20,6 +21,7 @@ pub(super) struct Metas {
     all: ByUlid,
     /// Without the blocks that name no tenant.
     by_tenant: BTreeMap<TenantName, ByUlid>,
+    pub(super) changes: ChangeLog,
 }
 
 impl Metas {
@@ -29,6 +31,7 @@ impl Metas {
 
     pub(super) fn insert(&mut self, meta: Arc<BlockMeta>, options: &ReadOptions) {
         if let Some(tenant) = tenant_of(&meta, options) {
+            self.changes.add(&tenant, meta.min_time..=meta.max_time);
             self.by_tenant.entry(tenant).or_default().insert(meta.ulid, meta.clone());
         }
         self.all.insert(meta.ulid, meta);
@@ -39,6 +42,7 @@ impl Metas {
         if let Some(tenant) = tenant_of(&meta, options)
             && let Some(blocks) = self.by_tenant.get_mut(&tenant)
         {
+            self.changes.add(&tenant, meta.min_time..=meta.max_time);
             blocks.remove(&ulid);
             if blocks.is_empty() {
                 self.by_tenant.remove(&tenant);
