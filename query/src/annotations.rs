@@ -7,6 +7,7 @@ pub(crate) use note::{HistogramOperation, Note, NoteSet};
 pub(crate) use raised::RaisedBuckets;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
@@ -121,7 +122,7 @@ impl Annotations {
         buckets: RaisedBuckets,
     ) {
         match self.raised.iter_mut().find(|raised| raised.metric == metric) {
-            Some(raised) => raised.add(time_ms, buckets),
+            Some(raised) => raised.add(time_ms, buckets, 1),
             None => {
                 let place = place(query, at);
                 self.raised.push(RaisedOfMetric::new(metric.to_owned(), place, time_ms, buckets));
@@ -154,6 +155,37 @@ impl Annotations {
             Some(raised) => raised.merge(&other),
             None => self.raised.push(other),
         }
+    }
+
+    /// Whether it has any that name no step.
+    pub(crate) fn has_texts(&self) -> bool {
+        !self.warnings.texts.is_empty() || !self.infos.texts.is_empty()
+    }
+
+    /// Whether it has all of those of `other`.
+    pub(crate) fn repeat(&self, other: &Annotations) -> bool {
+        let both = [(&self.warnings, &other.warnings), (&self.infos, &other.infos)];
+        both.iter().all(|(own, other)| other.seen.keys().all(|text| own.seen.contains_key(text)))
+    }
+
+    /// Whether it has no count over all steps. `are_of_steps` says that raised buckets have the
+    /// times of steps.
+    pub(crate) fn are_divisible(&self, are_of_steps: bool) -> bool {
+        self.overlaps.is_empty()
+            && self.warnings.left_out + self.infos.left_out == 0
+            && (are_of_steps || self.raised.is_empty())
+    }
+
+    /// Those that name one of these steps.
+    pub(crate) fn of_steps(&self, times_ms: RangeInclusive<i64>) -> Annotations {
+        let raised = self.raised.iter().filter_map(|it| it.within(times_ms.clone())).collect();
+        Annotations { raised, ..Annotations::default() }
+    }
+
+    /// About how much memory it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        let texts = self.warnings.texts.iter().chain(&self.infos.texts);
+        texts.map(|text| 2 * text.len()).chain(self.raised.iter().map(RaisedOfMetric::bytes)).sum()
     }
 
     /// Returns the warnings, then the infos, each in order of appearance.

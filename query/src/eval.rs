@@ -16,6 +16,7 @@ mod groups;
 mod histogram;
 mod info;
 mod join;
+mod kept;
 mod kernels;
 mod labels;
 mod means;
@@ -51,6 +52,7 @@ use crate::row::{
 };
 use crate::syntax::{Expr, ExprKind, Type};
 use account::{Account, Reservation};
+pub use kept::KeptSteps;
 pub use partial::Partial;
 use partial::{Context, Input, State};
 use scalars::Scalar;

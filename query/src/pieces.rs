@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::engine::{Selected, select, within_limits};
 use crate::error::QueryError;
 use crate::eval;
-pub use crate::eval::{Partial, Stitch};
+pub use crate::eval::{KeptSteps, Partial, Stitch};
 pub use crate::plan::Recipe;
 use crate::plan::{Plan, QueryKind, Role, is_too_many_samples};
 use crate::queryable::{Queryable, SelectRequest, SourceError};

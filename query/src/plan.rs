@@ -7,6 +7,7 @@ mod legs;
 mod recipe;
 mod resolution;
 mod statistics;
+mod steps;
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use proto::{FloatHistogram, Labels, LabelsError};
 use serde::{Deserialize, Serialize};
 
+use crate::annotations::Annotations;
 use crate::dictionary::{Interner, PairId};
 use crate::in_order::Workers;
 use crate::matrix::Matrix;
@@ -17,6 +18,8 @@ use crate::row::present;
 pub struct QueryResult {
     pub(crate) value: ResultValue,
     pub(crate) names: Interner,
+    /// What the engine has put into `warnings` and `infos`.
+    pub(crate) notes: Annotations,
     /// Reasons why the result may be wrong or incomplete.
     pub warnings: Vec<String>,
     /// Reasons why the query may not do what its author meant.

@@ -1,6 +1,9 @@
 //! The info that bucket counts of classic histograms had to be raised: one for each metric, over
 //! all its histograms and steps.
 
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
 use serde::{Deserialize, Serialize};
 
 use crate::functions::rfc3339;
@@ -23,11 +26,18 @@ pub(crate) struct RaisedBuckets {
 pub(super) struct RaisedOfMetric {
     pub metric: String,
     place: String,
-    /// Extremes over all samples.
-    buckets: RaisedBuckets,
-    samples: usize,
-    first_ms: i64,
-    last_ms: i64,
+    /// The extremes and the number of histograms at each time. There is at least one time.
+    by_time: BTreeMap<i64, (RaisedBuckets, usize)>,
+}
+
+impl RaisedBuckets {
+    fn and(self, other: RaisedBuckets) -> RaisedBuckets {
+        RaisedBuckets {
+            first_bound: self.first_bound.min(other.first_bound),
+            last_bound: self.last_bound.max(other.last_bound),
+            added_max: self.added_max.max(other.added_max),
+        }
+    }
 }
 
 impl RaisedOfMetric {
@@ -37,26 +47,26 @@ impl RaisedOfMetric {
         time_ms: i64,
         buckets: RaisedBuckets,
     ) -> RaisedOfMetric {
-        let first_ms = time_ms;
-        let last_ms = time_ms;
-        RaisedOfMetric { metric, place, buckets, samples: 1, first_ms, last_ms }
+        RaisedOfMetric { metric, place, by_time: [(time_ms, (buckets, 1))].into() }
     }
 
-    pub(super) fn add(&mut self, time_ms: i64, buckets: RaisedBuckets) {
-        self.samples += 1;
-        self.first_ms = self.first_ms.min(time_ms);
-        self.last_ms = self.last_ms.max(time_ms);
-        let all = &mut self.buckets;
-        all.first_bound = all.first_bound.min(buckets.first_bound);
-        all.last_bound = all.last_bound.max(buckets.last_bound);
-        all.added_max = all.added_max.max(buckets.added_max);
+    pub(super) fn add(&mut self, time_ms: i64, buckets: RaisedBuckets, samples: usize) {
+        let own = self.by_time.entry(time_ms).or_insert((buckets, 0));
+        *own = (own.0.and(buckets), own.1 + samples);
     }
 
     pub(super) fn merge(&mut self, other: &RaisedOfMetric) {
-        let samples = self.samples + other.samples;
-        self.add(other.first_ms, other.buckets);
-        self.add(other.last_ms, other.buckets);
-        self.samples = samples;
+        other.by_time.iter().for_each(|(ms, (buckets, samples))| self.add(*ms, *buckets, *samples));
+    }
+
+    pub(super) fn within(&self, times_ms: RangeInclusive<i64>) -> Option<RaisedOfMetric> {
+        let by_time = BTreeMap::from_iter(self.by_time.range(times_ms).map(|(ms, it)| (*ms, *it)));
+        let (metric, place) = (self.metric.clone(), self.place.clone());
+        (!by_time.is_empty()).then_some(RaisedOfMetric { metric, place, by_time })
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.metric.len() + 2 * self.by_time.len() * size_of::<(i64, RaisedBuckets, usize)>()
     }
 
     /// The text without numbers and place, by which equal infos are recognised.
@@ -73,16 +83,20 @@ impl RaisedOfMetric {
     }
 
     pub(super) fn full_text(&self) -> String {
+        let all =
+            self.by_time.iter().map(|(ms, (buckets, samples))| (*ms, *ms, *buckets, *samples));
+        let all = all.reduce(|a, b| (a.0, b.1, a.2.and(b.2), a.3 + b.3));
+        let (first_ms, last_ms, buckets, samples) = all.expect("there is at least one time");
         format!(
             "PromQL info: {}, from buckets {} to {}, with a max diff of {}, over {} samples \
              from {} to {} ({})",
             self.text(),
-            go_general(self.buckets.first_bound),
-            go_general(self.buckets.last_bound),
-            go_two_digits(self.buckets.added_max),
-            self.samples,
-            rfc3339(self.first_ms.div_euclid(1000)),
-            rfc3339(self.last_ms.div_euclid(1000)),
+            go_general(buckets.first_bound),
+            go_general(buckets.last_bound),
+            go_two_digits(buckets.added_max),
+            samples,
+            rfc3339(first_ms.div_euclid(1000)),
+            rfc3339(last_ms.div_euclid(1000)),
             self.place
         )
     }

@@ -134,11 +134,12 @@ impl Partial {
             return Err(QueryError::execution("the plan computes only a part of its query"));
         };
         let Context { names, notes, counts: samples, pieces } = self.context;
-        let (warnings, infos) = notes.into_texts();
+        let (warnings, infos) = notes.clone().into_texts();
         let workers = plan.options.workers;
         Ok(QueryResult {
             value,
             names,
+            notes,
             warnings,
             infos,
             samples,
