@@ -109,6 +109,15 @@ metrics! {
         "granary_query_parts",
         "Parts of queries that were sent to other nodes, by result"
     );
+    result_cache_queries: Family<ResultLabels, Counter> = plain(
+        "granary_result_cache_queries",
+        "Range queries that have reused cached steps, or the reason why not"
+    );
+    result_cache_reused: Counter =
+        plain("granary_result_cache_reused_steps", "Steps that came from the result cache");
+    result_cache_evaluated: Counter =
+        plain("granary_result_cache_evaluated_steps", "Steps that the result cache lacked");
+    result_cache_bytes: Gauge = bytes("granary_result_cache", "Memory for cached results");
     query_seconds: Family<HandlerLabels, Histogram, fn() -> Histogram> =
         query_seconds("granary_query_duration", "Time until a query's response began, by handler");
     write_seconds: Histogram =

@@ -1,5 +1,6 @@
 //! Node to node: the clients, the sending side of a write, and the gRPC service.
 
+pub(crate) mod changes;
 pub mod client;
 pub(crate) mod links;
 pub mod replicas;

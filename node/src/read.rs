@@ -26,7 +26,7 @@ mod facade;
 pub(crate) use context::{Across, EndpointReach, Notice, ReaderKind, Staged, notices};
 pub use context::{Admission, QuerySlot, ReadError, Sources, TenantScope, admission, scope};
 pub use evaluation::{Querier, QuerierError, QueryOptions, QueryParts, RunningQuery, queryable};
-pub(crate) use evaluation::{distributed, late, past, rule_queries};
+pub(crate) use evaluation::{ResultCache, distributed, late, past, rule_queries};
 pub use facade::{Answer, Fanout};
 pub use fetch::completeness;
 pub use lookups::{SeriesExemplars, cardinality, export, names, selectors_of};

@@ -8,7 +8,8 @@ use proto::{MatchOp, Matcher};
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting};
 use super::value::{
-    Reason, duration, duration_text, label_name, lasting, size, size_text, switch, within,
+    Reason, duration, duration_text, label_name, lasting, size, size_or_zero, size_text, switch,
+    within,
 };
 
 /// Largest limit that can be set for the samples of a query.
@@ -96,6 +97,18 @@ pub(super) const QUERY: Section = Section {
             hidden: false,
             set: |config, values| values.put(&mut config.query.bytes_max, size),
             get: |config| vec![size_text(config.query.bytes_max)],
+        },
+        Setting {
+            name: "query.cache-bytes-max",
+            kind: Kind::Size,
+            default: Computed("a 64th of --memory.limit", |_, _| Ok(())),
+            example: "512MiB",
+            help: "Memory for the cached results of range queries; 0 turns the cache off.",
+            more: "One result may use at most an eighth of it. The parameter nocache=1 bypasses \
+                   the cache for one query.",
+            hidden: false,
+            set: |config, values| values.put(config.result_cache_bytes.insert(0), size_or_zero),
+            get: |config| vec![size_text(config.result_cache_bytes())],
         },
         Setting {
             name: "query.max-concurrent",

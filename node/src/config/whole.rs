@@ -43,6 +43,8 @@ pub struct Config {
     pub(crate) split_tenant_label: String,
     /// `--receive.standby-bytes-max`, if it is given.
     pub(super) standby_bytes: Option<u64>,
+    /// `--query.cache-bytes-max`, if it is given.
+    pub(super) result_cache_bytes: Option<u64>,
     /// Queries that take at least this long are logged.
     pub(crate) slow_query: Option<Duration>,
     /// Whether series may be deleted although nobody has to log in.
@@ -76,6 +78,7 @@ impl Config {
             relabel_file: PathBuf::new(),
             split_tenant_label: String::new(),
             standby_bytes: None,
+            result_cache_bytes: None,
             slow_query: None,
             has_admin_api: false,
             endpoints: Vec::new(),
@@ -104,6 +107,11 @@ impl Config {
             }
         }
         written
+    }
+
+    /// Memory for the results of range queries.
+    pub(crate) fn result_cache_bytes(&self) -> u64 {
+        self.result_cache_bytes.unwrap_or(self.memory_bytes / 64)
     }
 
     /// [`NodeConfig::warnings`], and those about the other settings.

@@ -10,6 +10,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::client::MESSAGE_BYTES_MAX;
+use super::rpc::peer_changes_server::PeerChangesServer;
 use super::rpc::peer_writes_server::PeerWritesServer;
 use super::service::PeerService;
 use crate::env::Incoming;
@@ -39,6 +40,7 @@ impl Links {
         let writes = PeerWritesServer::from_arc(peers.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let changes = PeerChangesServer::from_arc(peers.clone());
         let peers = PeerServer::from_arc(peers)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
@@ -51,6 +53,7 @@ impl Links {
             .add_service(peers)
             .add_service(reads)
             .add_service(writes)
+            .add_service(changes)
             .serve_with_incoming_shutdown(incoming, async move {
                 // The signal is that the sender is dropped.
                 let _ = stopped.await;

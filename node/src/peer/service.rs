@@ -23,13 +23,14 @@ use tokio::time::{Duration, Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::reports::{Reporter, scope_of};
+use super::rpc::peer_changes_server::PeerChanges;
 use super::rpc::peer_writes_server::PeerWrites;
 use super::rpc::{
-    LastRequest, NewestRequest, NewestResponse, NewestSample, ShortIds, StoreRequest,
-    StoreResponse, Unresolved,
+    ChangesRequest, ChangesResponse, LastRequest, NewestRequest, NewestResponse, NewestSample,
+    ShortIds, StoreRequest, StoreResponse, Unresolved,
 };
-use super::short;
 use super::writes::{NEWEST_AS_RECORD, append_response, decode_ids};
+use super::{changes, short};
 pub use crate::config::DECODED_FACTOR;
 use crate::read::distributed::{self, EvaluateStream, Evaluator};
 use crate::read::sources::LocalReplica;
@@ -336,6 +337,19 @@ impl PeerReads for PeerService {
             self.reporter()?.inspect(scope, question).await
         };
         report.map(Response::new).ok_or_else(|| Status::unavailable("this node is stopping"))
+    }
+}
+
+#[tonic::async_trait]
+impl PeerChanges for PeerService {
+    async fn changes(
+        &self,
+        request: Request<ChangesRequest>,
+    ) -> Result<Response<ChangesResponse>, Status> {
+        let ChangesRequest { select, since } = request.into_inner();
+        let select = select.unwrap_or_default();
+        self.check(select.header.as_ref())?;
+        Ok(self.read_response(changes::tell(&*self.parts()?.replica, &select, since)?))
     }
 }
 

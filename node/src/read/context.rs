@@ -2,6 +2,7 @@
 //! sources, and the notices about its result.
 
 pub mod admission;
+mod basis;
 pub(crate) mod calls;
 pub(crate) mod costs;
 mod error;
@@ -15,6 +16,7 @@ pub(crate) mod shards;
 mod slot;
 mod source_traits;
 mod tenants;
+mod view_traits;
 
 use std::sync::Arc;
 
@@ -23,6 +25,8 @@ use storage::Selection;
 use tokio::time::Instant;
 
 pub use admission::Admission;
+pub(crate) use basis::Basis;
+pub use basis::{ChangeToken, NodeChanges};
 pub use error::ReadError;
 pub(crate) use label_rules::LabelRules;
 pub(crate) use notices::{Notice, NoticeEffect, ReaderKind};
@@ -33,6 +37,7 @@ pub use scope::TenantScope;
 pub use slot::{MERGED_AT_ONCE_MAX, QuerySlot};
 pub use source_traits::*;
 pub(crate) use storage::Budget;
+pub use view_traits::*;
 
 /// One query, or one of its pieces. Pieces share the request, and each has its own slot.
 #[derive(Clone)]

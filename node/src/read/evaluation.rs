@@ -1,5 +1,6 @@
 //! Admits readers, and evaluates PromQL: whole, in pieces, or on several nodes.
 
+mod caching;
 pub(crate) mod distributed;
 pub(crate) mod late;
 pub(crate) mod past;
@@ -11,5 +12,6 @@ mod screening;
 mod switches;
 mod workspace;
 
+pub(crate) use caching::ResultCache;
 pub use querier::{Querier, QueryOptions, QueryParts};
 pub use running::{QuerierError, RunningQuery};

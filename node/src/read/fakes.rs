@@ -9,6 +9,7 @@ use journal::Blocking;
 use parking_lot::Mutex;
 use proto::{Exemplar, Labels, Matcher, MetadataEntry, MetricType, NodeId, SeriesId, TenantName};
 use query::Workers;
+use storage::changes::ChangeLog;
 use storage::chunk::{Aggregates, ENCODING_AGGREGATES};
 use storage::head::{ENCODING_EXEMPLARS, TenantStats};
 use storage::packed::SeriesPacker;
@@ -17,8 +18,9 @@ use ulid::Ulid;
 
 use super::Fanout;
 use super::context::{
-    Budget, Completeness, FamilyMetadata, LocalReplica, LocalSeries, Notice, QuerySlot, ReadError,
-    ReadView, RemoteReplicas, RingReplicas, Sources, TenantScope, TimeRange, Views,
+    Budget, ChangeToken, Completeness, FamilyMetadata, LocalReplica, LocalSeries, NodeChanges,
+    Notice, QuerySlot, ReadError, ReadView, RemoteReplicas, RingReplicas, Sources, TenantScope,
+    TimeRange, Views,
 };
 
 /// One node's series.
@@ -41,6 +43,10 @@ pub struct FakeReplica {
     pub kept_since_ms: i64,
     /// Why its answers are incomplete.
     pub partial: Option<String>,
+    /// What has changed through [`FakeReplica::add`].
+    pub(super) changes: Arc<ChangeLog>,
+    pub(super) process: u64,
+    pub(super) lacks_tokens: bool,
     /// Its pool; `None` for the caller's thread.
     pub blocking: Option<Blocking>,
 }
@@ -49,6 +55,9 @@ impl FakeReplica {
     /// Adds samples of a series as one chunk.
     pub fn add(&mut self, tenant: &str, labels: &[(&str, &str)], samples: &[(i64, f64)]) {
         let chunk = storage::chunk::encode(samples.iter().copied()).unwrap();
+        if let Some(it) = &chunk {
+            self.changes.add(&TenantName::new(tenant).unwrap(), it.min_ms..=it.max_ms);
+        }
         self.series.push(SeriesChunks {
             tenant: TenantName::new(tenant).unwrap(),
             id: SeriesId(0),
@@ -168,6 +177,14 @@ impl LocalReplica for FakeReplica {
         Completeness { kept_since_ms: self.kept_since_ms, ..completeness }
     }
 
+    fn changes(&self, selection: &Selection, since: Option<ChangeToken>) -> Option<NodeChanges> {
+        let changed = self.changes.since(since.map(|it| it.head), selection);
+        let token = ChangeToken { process: self.process, head: changed.token, blocks: 0 };
+        let restarted_ms = since.filter(|it| it.process != self.process).map(|_| i64::MIN);
+        let first_ms = restarted_ms.or(changed.first_ms);
+        (!self.lacks_tokens).then_some(NodeChanges { token, first_ms })
+    }
+
     fn blocking(&self) -> Blocking {
         self.blocking.clone().unwrap_or_else(Blocking::inline)
     }
@@ -215,6 +232,16 @@ impl RemoteReplicas for FakeRemotes {
         slot.note(replica.notice.clone());
         let found = super::server::names_or_values(replica, name, selection)?;
         Ok((found, replica.completeness(TimeRange::ALWAYS)))
+    }
+
+    async fn changes(
+        &self,
+        node: NodeId,
+        selection: &Selection,
+        since: Option<ChangeToken>,
+    ) -> Result<(Option<NodeChanges>, Completeness), ReadError> {
+        let replica = self.replica(node).await?;
+        Ok((replica.changes(selection, since), replica.completeness(TimeRange::ALWAYS)))
     }
 
     async fn metadata(

@@ -38,6 +38,7 @@ use super::sources::endpoints::Reachable;
 // These reads return no samples, so they need only some of the stages.
 pub(crate) use super::fetch::labels::stored_selections;
 pub(crate) use super::fetch::replicas::asking::notices_of_state;
+pub(crate) use super::fetch::replicas::changes::{Survey, Tokens, survey};
 pub(crate) use super::fetch::replicas::heads::read_heads;
 pub(crate) use super::fetch::replicas::locating::{Located, Locations, locate};
 pub(crate) use super::fetch::replicas::metadata::read_metadata;
@@ -55,7 +56,12 @@ impl Pipeline {
         // Reads enough nodes, and the bucket.
         // Notices: `Incomplete`, `NotRestored`, `BlocksCutOff`.
         let start_ms = selections.iter().map(|it| it.start_ms).min();
-        let stage = FromReplicas { margin_until_ms: start_ms.unwrap_or(i64::MIN) };
+        self.stages_around(FromReplicas { margin_until_ms: start_ms.unwrap_or(i64::MIN) }, samples)
+    }
+
+    /// A stage must not choose samples by a clock or a file, nor by anything in the cluster state
+    /// that `context/basis.rs` leaves out. The result cache would not notice the change.
+    fn stages_around<S: Stage>(&self, stage: S, samples: SampleUse) -> impl Stage {
         // Hides what is deleted, replaced by a correction, or past its retention.
         // Notice: `PendingCutoff`.
         let stage = WithoutDeleted(stage);
@@ -115,7 +121,14 @@ impl Pipeline {
         Ok(MergedRead { merged, missing, sample_notices })
     }
 
-    /// The same for selections without chunks. `encode` gets the series, their labels and why
+    /// Whether a read would be complete and raise no notice, as far as that shows without series.
+    pub(crate) async fn is_undisturbed(&self, selection: &Selection, survey: &Survey) -> bool {
+        let alone = Pipeline { context: self.context.clone(), endpoints: None };
+        let stages = alone.stages_around(survey, SampleUse::None);
+        stages.series(&self.context, selection).await.is_ok_and(|it| it.notices.is_empty())
+    }
+
+    /// [`Pipeline::series`] for selections without chunks. `encode` gets the series, their labels and why
     /// data is missing, on the thread that has merged them.
     pub(crate) async fn label_sets<T: Send + 'static>(
         &self,

@@ -18,8 +18,8 @@ pub(crate) mod views;
 pub(crate) mod wire;
 
 pub use super::context::{
-    BucketReader, BucketShare, Completeness, FamilyMetadata, LocalReplica, LocalSeries,
-    MetadataPage, MetadataSelection, ReadView, RemoteReplicas, RingReplicas, TenantView, TimeRange,
-    Views,
+    BucketReader, BucketShare, ChangeToken, Completeness, FamilyMetadata, LocalReplica,
+    LocalSeries, MetadataPage, MetadataSelection, NodeChanges, ReadView, RemoteReplicas,
+    RingReplicas, TenantView, TimeRange, Views,
 };
 pub use views::ClusterViews;

@@ -5,12 +5,15 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use journal::Blocking;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use storage::usage::UsageCache;
 use tokio::task::JoinSet;
 
 use super::{Edges, Start};
 use crate::actors::Services;
 use crate::metrics::Metrics;
+use crate::peer::changes;
 use crate::peer::client::{client_of, reads_client_of};
 use crate::read::distributed::{Evaluator, LastOutcomes, PartSender};
 use crate::read::local::StorageReplica;
@@ -19,13 +22,15 @@ use crate::read::sources::usage::BlockMeter;
 use crate::read::sources::views::QueryClock;
 use crate::read::sources::{BucketReader, ClusterViews, LocalReplica};
 use crate::read::stored::StoredBlocks;
-use crate::read::{Admission, Querier, QueryParts, Sources};
+use crate::read::{Admission, Querier, QueryParts, ResultCache, Sources};
 use crate::ruler::{self, Ruler, RulerParts};
 use crate::write::Ingester;
 use crate::write::tables::Tables;
 
 /// A crash loses the read statistics of at most this time.
 const SAVE_READS_EVERY: Duration = Duration::from_secs(120);
+/// Keeps the number of the process apart from other uses of the seed.
+const PROCESS_SALT: u64 = u64::from_le_bytes(*b"process#");
 
 pub(super) async fn save_reads(metrics: &Metrics, blocking: &Blocking) {
     let tracker = metrics.tracker.clone();
@@ -83,6 +88,9 @@ impl Start {
         );
         let shipping = blocks.shipping().cloned();
         let why_old = Box::new(move || shipping.as_ref()?.listings().why_disk_is_old());
+        let process = StdRng::seed_from_u64(self.env.seed ^ PROCESS_SALT).random::<u64>()
+            ^ self.env.clock.now_ms().cast_unsigned();
+        let replica = replica.in_process(process);
         Arc::new(replica.on(&self.config, Arc::new(ClusterViews(cluster.clone())), why_old))
     }
 
@@ -99,6 +107,7 @@ impl Start {
     pub(super) fn querier(&self, edges: &Edges, admission: Admission) -> Querier {
         let mut querier = Querier::new(self.query_parts(edges, admission));
         querier.endpoints = Some(edges.endpoints.clone());
+        querier.cache = ResultCache::new(self.config.result_cache_bytes(), self.metrics.clone());
         querier.omits_tenant_label = self.config.omits_tenant_label;
         if self.config.distributes_queries {
             let tables = Tables::default();
@@ -152,9 +161,10 @@ impl Start {
             let stored = StoredBlocks::new(index, stale, self.env.threads.polling());
             Arc::new(stored.knowing(shipping.clone()))
         });
+        let remote = remote.joining(reads_client_of).asking(changes::ask);
         Sources {
             local: edges.replica.clone(),
-            remote: Arc::new(remote.joining(reads_client_of).knowing(edges.restarts.clone())),
+            remote: Arc::new(remote.knowing(edges.restarts.clone())),
             bucket,
             bucket_until_ms: Arc::new(AtomicI64::new(i64::MIN)),
             views: Arc::new(ClusterViews(edges.cluster.clone())),

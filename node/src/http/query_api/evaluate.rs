@@ -95,6 +95,8 @@ impl QueryApi {
         options.lookback = lookback(&params)?.unwrap_or(options.lookback);
         options.origin.iter_mut().for_each(|origin| origin.times = Some(times));
         options.stats = response.stats.is_some();
+        options.uses_cache =
+            matches!(times, QueryTimes::Range { .. }) && !params.flag("nocache", false)?;
         self.querier.await_switches(&mut options, Some((params.query(), times))).await;
         let running = self.querier.admit(options).await?;
         let slot = running.slot().clone();

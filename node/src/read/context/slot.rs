@@ -18,7 +18,7 @@ use super::calls::Calls;
 use super::costs::Costs;
 use super::notices::{Notice, Notices};
 use super::shards::Sharded;
-use super::{ReadError, ReturnedMetrics};
+use super::{Basis, ReadError, ReturnedMetrics};
 use crate::tenants::cpu_quota::{CpuAccount, CpuQuota, CpuQuotas};
 use crate::tenants::fair_budget::{FairBudget, Held, Payer};
 use crate::threads::{CpuTime, giving_way};
@@ -77,6 +77,8 @@ struct QueryState {
     missed: Mutex<BTreeSet<NodeId>>,
     /// Set if the reader has asked for statistics.
     costs: OnceLock<Mutex<Costs>>,
+    /// Set if the result may be cached.
+    basis: OnceLock<Mutex<Basis>>,
     cpu_time: CpuTime,
     /// That of the parts that other nodes have evaluated, and counted.
     cpu_time_elsewhere: AtomicU64,
@@ -263,6 +265,19 @@ impl QuerySlot {
         self.query.costs.get()
     }
 
+    pub(super) fn begin_basis(&self, basis: Basis) {
+        self.query.basis.get_or_init(|| Mutex::new(basis));
+    }
+
+    pub(crate) fn basis(&self) -> Option<&Mutex<Basis>> {
+        self.query.basis.get()
+    }
+
+    /// Records that a value depends on where the query starts, or on how it is divided.
+    pub(crate) fn forbid_caching(&self) {
+        self.basis().into_iter().for_each(|basis| basis.lock().state = None);
+    }
+
     /// A tenant without a quota gives way to other threads while it has more reads than the node
     /// has cores. Else each step of a write would wait for all of them.
     fn compute<T>(&self, work: impl FnOnce() -> T) -> T {
@@ -345,6 +360,10 @@ impl QuerySlot {
 
     pub(crate) fn notices(&self) -> Notices {
         self.query.notices.lock().clone()
+    }
+
+    pub(crate) fn has_notices(&self) -> bool {
+        self.query.notices.lock().iter().next().is_some()
     }
 
     /// Those that were noted since the last call.

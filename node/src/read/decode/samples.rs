@@ -212,6 +212,8 @@ fn follow_replicas(
     if others.is_empty() {
         return read_replica(first, wanted, slot, columns);
     }
+    // Unlike the rule for HA pairs, these ways look beyond a step's own history.
+    slot.forbid_caching();
     if replicas.len() <= SERVERS_MAX && replicas.iter().all(|it| it.downsampled.is_empty()) {
         let servers = Vec::from_iter((1..).zip(replicas).map(|(order, replica)| ServerChunks {
             server: Server { order, ..Server::default() },

@@ -14,7 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use super::distributed::PartSender;
 use super::running::unless_canceled;
 use super::workspace::PieceSettings;
-use super::{QuerierError, RunningQuery};
+use super::{QuerierError, ResultCache, RunningQuery};
 use crate::config::QueryConfig;
 use crate::metrics::{Metrics, Reason};
 use crate::read::context::{
@@ -86,6 +86,8 @@ pub struct QueryOptions {
     pub(crate) reads_bucket: bool,
     /// Whether a result may lack samples that are lost, even without `partial_response`.
     pub(crate) accepts_losses: bool,
+    /// Whether a range query may reuse the steps of an earlier one.
+    pub(crate) uses_cache: bool,
 }
 
 impl QueryOptions {
@@ -107,6 +109,7 @@ pub struct Querier {
     splitting: Splitting,
     pub(crate) distributor: Option<Arc<PartSender>>,
     pub(crate) endpoints: Option<Arc<Endpoints>>,
+    pub(crate) cache: Option<Arc<ResultCache>>,
     /// `--query.omit-tenant-label`, which only the HTTP API follows.
     pub(crate) omits_tenant_label: bool,
 }
@@ -120,6 +123,7 @@ impl Querier {
             splitting: Splitting::IfNeeded,
             distributor: None,
             endpoints: None,
+            cache: None,
             omits_tenant_label: false,
         }
     }
@@ -149,6 +153,7 @@ impl Querier {
             staged: None,
             reads_bucket: true,
             accepts_losses: false,
+            uses_cache: false,
         }
     }
 
@@ -173,6 +178,7 @@ impl Querier {
         let settings = self.settings(&options.scope, &slot);
         let endpoints = self.endpoints.as_ref().and_then(|it| it.reachable(options.reach));
         let sources = self.parts.sources.with_bucket_if(options.reads_bucket);
+        let cache = self.cache.as_ref().filter(|_| options.uses_cache && !options.stats);
         let request = Arc::new(self.request(options));
         let context = ReadContext { request, sources, slot, deadline };
         self.parts.metrics.begin_query(&context.request.scope.payer());
@@ -181,7 +187,17 @@ impl Querier {
         let is_refused = AtomicBool::new(false);
         let parts = &self.parts;
         let pipeline = Pipeline { context, endpoints: endpoints.map(Arc::new) };
-        Ok(RunningQuery { parts, pipeline, engine, settings, arrived, began, is_refused, tracked })
+        Ok(RunningQuery {
+            parts,
+            cache,
+            pipeline,
+            engine,
+            settings,
+            arrived,
+            began,
+            is_refused,
+            tracked,
+        })
     }
 
     fn request(&self, options: QueryOptions) -> ReaderRequest {

@@ -9,7 +9,7 @@ use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceEr
 use tokio::time::{Instant, timeout_at};
 
 use super::workspace::{PieceSettings, QuerySpace};
-use super::{QueryParts, distributed};
+use super::{QueryParts, ResultCache, caching, distributed};
 use crate::metrics::Reason;
 use crate::read::context::notices::{Notices, ReaderKind::Unattended};
 use crate::read::context::{
@@ -88,6 +88,7 @@ impl QuerierError {
 /// A query that has a slot. Dropping it cancels the work that still runs for it.
 pub struct RunningQuery<'a> {
     pub(crate) parts: &'a QueryParts,
+    pub(crate) cache: Option<&'a Arc<ResultCache>>,
     pub(crate) pipeline: Pipeline,
     pub(crate) engine: EngineOptions,
     pub(crate) settings: PieceSettings,
@@ -164,7 +165,11 @@ impl RunningQuery<'_> {
             }
             encode(result)
         };
-        self.read(distributed::run(plan, &space, finish)).await
+        let Some(cache) = self.cache else {
+            return self.read(distributed::run(plan, &space, finish)).await;
+        };
+        self.read(Box::pin(caching::run(cache, plan, self.engine.lookback_ms, &space, finish)))
+            .await
     }
 
     /// A selector as matchers on stored labels. A series must match all matchers of one list.

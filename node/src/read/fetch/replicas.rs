@@ -6,6 +6,7 @@
 
 mod accepted_damage;
 pub(crate) mod asking;
+pub(crate) mod changes;
 pub mod completeness;
 mod coverage;
 pub(crate) mod heads;

@@ -45,8 +45,9 @@ impl Pipeline {
         let labels = SELECTING_LABELS.iter().zip(&unsettled.values);
         whole.matchers.extend(labels.filter_map(|(name, values)| one_of(name, values)));
         // Without them, a series at worst overlaps its successor for one scrape interval.
-        if let Ok(siblings) = self.read_whole(whole, rules, dictionary).await {
-            merged.add_siblings(unsettled, siblings);
+        match self.read_whole(whole, rules, dictionary).await {
+            Ok(siblings) => merged.add_siblings(unsettled, siblings),
+            Err(_) => self.context.slot.forbid_caching(),
         }
         Ok(merged)
     }

@@ -21,8 +21,8 @@ use super::head_pages::page_of;
 use crate::config::NodeConfig;
 use crate::damage::{Cause, JournalDamage};
 use crate::read::context::{
-    Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage, MetadataSelection,
-    TimeRange, Views, held_bytes,
+    ChangeToken, Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage,
+    MetadataSelection, NodeChanges, TimeRange, Views, held_bytes,
 };
 
 /// One thread finds this many series before others help: starting a thread costs as much as reading
@@ -46,6 +46,8 @@ pub struct StorageReplica {
     views: Option<Arc<dyn Views>>,
     why_old: WhyOld,
     external_labels: BTreeMap<String, String>,
+    /// Tells the tokens of this process from those of others. Without it, there are none.
+    process: Option<u64>,
 }
 
 /// Returns a reason if the disk may be an old copy that lacks samples without knowing it.
@@ -75,6 +77,7 @@ impl StorageReplica {
             views: None,
             why_old,
             external_labels: BTreeMap::new(),
+            process: None,
         }
     }
 
@@ -82,6 +85,10 @@ impl StorageReplica {
     /// other reads, the pipeline hides them. Responses are incomplete while `why_old` has a reason.
     pub(crate) fn on(self, config: &NodeConfig, views: Arc<dyn Views>, why_old: WhyOld) -> Self {
         Self { external_labels: shown_labels(config), views: Some(views), why_old, ..self }
+    }
+
+    pub(crate) fn in_process(self, number: u64) -> Self {
+        Self { process: Some(number), ..self }
     }
 
     /// Reads the head first, so samples that move to a block meanwhile are found twice, not missed.
@@ -330,6 +337,17 @@ impl LocalReplica for StorageReplica {
                 ..Completeness::complete()
             },
         }
+    }
+
+    fn changes(&self, selection: &Selection, since: Option<ChangeToken>) -> Option<NodeChanges> {
+        let process = self.process?;
+        let head = self.head.changes().since(since.map(|it| it.head), selection);
+        let blocks = self.blocks.changes_since(since.map(|it| it.blocks), selection)?;
+        let restarted_ms = since.filter(|it| it.process != process).map(|_| i64::MIN);
+        Some(NodeChanges {
+            token: ChangeToken { process, head: head.token, blocks: blocks.token },
+            first_ms: [head.first_ms, blocks.first_ms, restarted_ms].into_iter().flatten().min(),
+        })
     }
 
     fn head_page(

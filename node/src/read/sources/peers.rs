@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster::{Channel, Cluster};
+use futures::future::BoxFuture;
 use journal::Blocking;
 use proto::rpc::peer_client::PeerClient;
 use proto::rpc::peer_reads_client::PeerReadsClient;
@@ -16,6 +17,7 @@ use proto::rpc::{
 use proto::{Matcher, NodeId};
 use storage::packed::PackedGroup;
 use storage::{PackedSeries, Selection, StorageError};
+use tonic::{Response, Status};
 use ulid::Ulid;
 
 use super::convert::{completeness_in, matchers_out, metadata_in};
@@ -24,8 +26,8 @@ use super::versioned::versioned;
 use super::wire;
 use crate::read::context::calls::{Calls, PeerSeries};
 use crate::read::context::{
-    Budget, Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_HEAD_PAGES,
-    QuerySlot, ReadError, RemoteReplicas,
+    Budget, ChangeToken, Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_CHANGES,
+    NO_HEAD_PAGES, NodeChanges, QuerySlot, ReadError, RemoteReplicas,
 };
 
 /// Larger messages are decoded on the pool, or they would hold up this thread's other requests.
@@ -33,11 +35,15 @@ const DECODED_AT_ONCE_BYTES_MAX: usize = 32 << 10;
 
 type ClientOf = Box<dyn Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync>;
 pub(crate) type ReadsClient = fn(&Cluster, NodeId) -> Option<PeerReadsClient<Channel>>;
+type AskChanges = fn(&Cluster, NodeId, SelectRequest, Option<ChangeToken>) -> ChangesCall<'_>;
+pub(crate) type ChangesCall<'c> =
+    BoxFuture<'c, Result<Response<(Option<NodeChanges>, Completeness)>, Status>>;
 
 /// [`RemoteReplicas`] over gRPC.
 pub struct PeerReplicas {
     client: ClientOf,
     reads: Option<ReadsClient>,
+    changes: Option<AskChanges>,
     restarts: Arc<Restarts>,
     cluster: Cluster,
     blocking: Blocking,
@@ -53,6 +59,7 @@ impl PeerReplicas {
         PeerReplicas {
             client: Box::new(client),
             reads: None,
+            changes: None,
             restarts: Arc::default(),
             cluster,
             blocking,
@@ -66,6 +73,10 @@ impl PeerReplicas {
     /// Lets the selects of a query share one call.
     pub(crate) fn joining(self, reads: ReadsClient) -> PeerReplicas {
         PeerReplicas { reads: Some(reads), ..self }
+    }
+
+    pub(crate) fn asking(self, changes: AskChanges) -> PeerReplicas {
+        PeerReplicas { changes: Some(changes), ..self }
     }
 
     fn client(&self, node: NodeId) -> Result<PeerClient<Channel>, ReadError> {
@@ -197,6 +208,19 @@ impl RemoteReplicas for PeerReplicas {
         let families = answer.tenants.into_iter().map(metadata_in).collect::<Result<_, _>>()?;
         let page = MetadataPage { families, has_more: answer.has_more };
         Ok((page, completeness_in(answer.completeness)))
+    }
+
+    async fn changes(
+        &self,
+        node: NodeId,
+        selection: &Selection,
+        since: Option<ChangeToken>,
+    ) -> Result<(Option<NodeChanges>, Completeness), ReadError> {
+        let ask = self.changes.ok_or_else(|| ReadError::Unavailable(NO_CHANGES.to_owned()))?;
+        let Selection { start_ms, end_ms, .. } = *selection;
+        let tenants = matchers_out(&selection.tenants);
+        let request = SelectRequest { tenants, start_ms, end_ms, ..SelectRequest::default() };
+        Ok(self.restarts.learn(node, ask(&self.cluster, node, request, since).await?))
     }
 
     fn restarted_ms(&self, node: NodeId) -> i64 {

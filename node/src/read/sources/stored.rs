@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use journal::Blocking;
 use proto::TenantName;
 use storage::bucket::{BucketIndex, ListedBlock};
+use storage::changes::Changed;
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
 
@@ -127,6 +128,15 @@ impl BucketReader for StoredBlocks {
 
     fn mixed_sources(&self, selection: &Selection) -> BTreeSet<Ulid> {
         self.index.mixed_sources(selection)
+    }
+
+    fn changes(&self, selection: &Selection, since: Option<u64>) -> Option<Changed> {
+        Some(self.index.changes().since(since, selection))
+    }
+
+    fn completeness(&self, selection: &Selection, share: BucketShare) -> Completeness {
+        let whole = self.undamaged(selection, |block| share.has(block), self.index.repairs());
+        self.listed(selection, share).and(whole)
     }
 
     async fn select(

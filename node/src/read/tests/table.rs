@@ -19,11 +19,15 @@ macro_rules! listed {
 mod conditions;
 mod routes;
 
-use conditions::Condition;
+use std::sync::Arc;
+
+use conditions::{Condition, Memory, TableNode};
 use routes::{Received, Route};
 
+use crate::metrics::Metrics;
 use crate::read::context::Notice;
 use crate::read::context::notices::ReaderKind;
+use crate::read::evaluation::ResultCache;
 
 /// What a condition does to the response of a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,8 +141,11 @@ fn condition_of(notice: &Notice) -> Condition {
 }
 
 async fn observe(condition: Condition, route: Route, is_split: bool) -> Cell {
-    let node = condition.node(is_split);
-    let Ok(Received { data, has_warning, has_info }) = route.read(&node).await else {
+    observe_on(&condition.node(is_split), condition, route).await
+}
+
+async fn observe_on(node: &TableNode, condition: Condition, route: Route) -> Cell {
+    let Ok(Received { data, has_warning, has_info }) = route.read(node).await else {
         return Cell::F;
     };
     assert!(data.contains("late"), "{condition:?} on {route:?} lacks the other series: {data}");
@@ -170,6 +177,26 @@ async fn each_reader_gets_what_its_cell_says() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+}
+
+#[actix_web::test]
+async fn a_cached_graph_gets_the_cell_of_each_condition_while_it_lasts() {
+    tokio::time::pause();
+    for &condition in Condition::ALL {
+        let metrics = Arc::<Metrics>::default();
+        let cache = ResultCache::new(1 << 20, metrics.clone());
+        let memory = Memory { cache, ..Memory::default() };
+        let healthy = Condition::Healthy;
+        for now in [healthy, healthy, condition, condition, healthy] {
+            let found = observe_on(&now.node_with(false, &memory), now, Route::Range).await;
+            assert_eq!(found, row(now)[Route::Range as usize], "{now:?} around {condition:?}");
+            if now == Condition::SentTenantLabel {
+                // Its samples are gone again.
+                now.node_with(false, &memory);
+            }
+        }
+        assert!(metrics.result_cache_reused.get() > 0);
+    }
 }
 
 #[actix_web::test]

@@ -146,16 +146,20 @@ impl Coordinator<'_> {
             splitting: settings.splitting,
             has_stats: slot.costs().is_some(),
             collects_returned: slot.collects_returned(),
+            has_basis: slot.basis().is_some(),
             rule: settings.rule.clone(),
             missed: slot.missed(),
         }
     }
 
     async fn accept(&self, report: PartReport) -> Result<(), Stopped> {
-        let PartReport { fetched_bytes, evidence, notices, returned, costs } = report;
+        let PartReport { fetched_bytes, evidence, notices, returned, costs, basis } = report;
         let slot = self.space.slot();
         slot.note(notices.iter().cloned());
         slot.add_returned(returned);
+        if let Some((all, basis)) = slot.basis().zip(basis) {
+            all.lock().add(basis);
+        }
         if let Some(all) = slot.costs() {
             all.lock().add(costs);
         }

@@ -184,6 +184,9 @@ async fn admit(evaluator: &Evaluator, task: &mut Task) -> Result<QuerySpace, Sta
         distributor: None,
     };
     let context = ReadContext { request: request.into(), sources, slot: slot.into(), deadline };
+    if task.has_basis {
+        context.begin_basis();
+    }
     Ok(QuerySpace::new(Pipeline { context, endpoints: None }, settings))
 }
 
@@ -201,5 +204,6 @@ fn report_of(space: &QuerySpace) -> PartReport {
         notices: slot.take_notices(),
         returned: slot.take_returned(),
         costs: costs.unwrap_or_default(),
+        basis: space.context().basis(),
     }
 }

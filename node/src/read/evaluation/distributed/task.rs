@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::read::context::costs::Costs;
 use crate::read::context::notices::Notices;
 use crate::read::context::shards::{ShardShare, Sharded};
-use crate::read::context::{LabelRules, ReadError, ReaderKind, ReturnedMetrics};
+use crate::read::context::{Basis, LabelRules, ReadError, ReaderKind, ReturnedMetrics};
 use crate::read::evaluation::late::{Evidence, RuleRead};
 use crate::read::evaluation::workspace::QuerySpace;
 
@@ -38,6 +38,7 @@ pub(super) struct Task {
     pub splitting: Splitting,
     pub has_stats: bool,
     pub collects_returned: bool,
+    pub has_basis: bool,
     pub rule: Option<RuleRead>,
     /// Nodes that have failed or were too slow.
     pub missed: BTreeSet<NodeId>,
@@ -50,6 +51,7 @@ pub(super) struct PartReport {
     pub notices: Notices,
     pub returned: ReturnedMetrics,
     pub costs: Costs,
+    pub basis: Option<Basis>,
 }
 
 /// Evaluates a part on this node, one share after the other. `held` pays for the result.

@@ -8,12 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster::state::{Cutoffs, Effect, REVISION_LABEL, RetentionRule};
+use cluster::state::{Cutoffs, Effect, REVISION_LABEL, RetentionRule, SeriesDeletion};
 use cluster::{ClusterState, WallClock};
 use journal::Blocking;
 use proto::tombstones::{Tombstone, Tombstones};
 use proto::{Matcher, NodeId, TenantName};
 use serde_json::json;
+use storage::changes::{ChangeLog, Changed};
 use storage::erase::TenantTombstones;
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
@@ -23,7 +24,7 @@ use crate::read::context::{
     Admission, BucketReader, BucketShare, Completeness, Notice, ReadError, ReadView, TenantScope,
     Views,
 };
-use crate::read::evaluation::{Querier, QueryParts};
+use crate::read::evaluation::{Querier, QueryParts, ResultCache};
 use crate::read::fakes::{FakeRemotes, FakeReplica, sources};
 use crate::tenants::label_policy::{Allowed, LabelPolicy};
 use crate::tracking::Question;
@@ -83,6 +84,13 @@ pub(super) struct TableNode {
     pub policy: Option<LabelPolicy>,
 }
 
+/// What a node keeps when its condition changes.
+#[derive(Default)]
+pub(super) struct Memory {
+    pub cache: Option<Arc<ResultCache>>,
+    pub changes: Arc<ChangeLog>,
+}
+
 impl TableNode {
     pub(super) fn scope() -> TenantScope {
         TenantScope::Only([tenant()].into())
@@ -133,6 +141,10 @@ impl Condition {
 
     /// With `is_split`, the engine divides even a small query into pieces.
     pub(super) fn node(self, is_split: bool) -> TableNode {
+        self.node_with(is_split, &Memory::default())
+    }
+
+    pub(super) fn node_with(self, is_split: bool, memory: &Memory) -> TableNode {
         let selector = match self {
             Condition::ReturnsMetric => r#"{job="x"}"#,
             Condition::SelectsEverything => r#"{__name__=~".+"}"#,
@@ -140,7 +152,8 @@ impl Condition {
             _ => r#"{__name__=~"m_early|m_late"}"#,
         };
         let allowed = Allowed { tenants: TenantScope::All, matchers: vec![is("late", "1")] };
-        let querier = Querier::new(self.parts());
+        let mut querier = Querier::new(self.parts(memory));
+        querier.cache = memory.cache.clone();
         TableNode {
             querier: Arc::new(if is_split { querier.splitting_all() } else { querier }),
             selector,
@@ -149,14 +162,22 @@ impl Condition {
         }
     }
 
-    fn parts(self) -> QueryParts {
+    fn parts(self, memory: &Memory) -> QueryParts {
+        let changes = memory.changes.clone();
+        let own = FakeReplica { changes: changes.clone(), ..self.replica() };
+        // These come with other samples. The cache must notice all other conditions without that.
+        if self.injected().is_some()
+            || matches!(self, Condition::SentTenantLabel | Condition::ShardsMerged)
+        {
+            changes.add(&tenant(), MIDNIGHT_MS..=NOW_MS);
+        }
         // With one copy of each sample, a read needs both nodes.
-        let mut sources = sources(2, 1, vec![(1, self.replica())]);
-        let peer = FakeReplica { notice: self.injected(), ..FakeReplica::default() };
+        let mut sources = sources(2, 1, vec![(1, own)]);
+        let peer = FakeReplica { notice: self.injected(), changes, ..FakeReplica::default() };
         let peers = [(NodeId(2), peer)].into_iter().filter(|_| self != Condition::NodeDown);
         sources.remote = Arc::new(FakeRemotes(peers.collect()));
         sources.views = Arc::new(TableViews { view: sources.views.view(), condition: self });
-        sources.bucket = Some(Arc::new(EmptyBucket(self)));
+        sources.bucket = Some(Arc::new(EmptyBucket(self, memory.changes.clone())));
         QueryParts {
             sources,
             clock: Arc::new(StoppedClock),
@@ -243,22 +264,27 @@ impl Views for TableViews {
     }
 
     fn state(&self) -> Option<Arc<ClusterState>> {
+        let mut state = json!(ClusterState::default());
+        if matches!(self.condition, Condition::Deletion | Condition::Correction) {
+            let mut deletion = SeriesDeletion::default();
+            deletion.tenant = tenant().to_string();
+            state["series_deletions"] = json!({"tenants": {"a": {"deletions": [deletion]}}});
+        }
         let rules = [RetentionRule::new(&[is("job", "x")], Some(7))];
         let [yesterday, today] = [6, 7].map(|days| Cutoffs::at(&rules, NOW_MS + days * DAY_MS));
         let (finals, shorter) = match self.condition {
             Condition::FinalCutoff => (vec![today.clone()], None),
             Condition::DailyCutoff => (vec![yesterday], Some(vec![])),
             Condition::PendingCutoff => (vec![], Some(vec![0])),
-            _ => return None,
+            _ => return Some(Arc::new(serde_json::from_value(state).unwrap())),
         };
         let pending = shorter.map(|it| json!({"cutoffs": today, "final_ms": 0, "shorter": it}));
-        let mut state = json!(ClusterState::default());
         state["cutoffs"] = json!({"a": {"finals": finals, "pending": pending}});
         Some(Arc::new(serde_json::from_value(state).unwrap()))
     }
 }
 
-struct EmptyBucket(Condition);
+struct EmptyBucket(Condition, Arc<ChangeLog>);
 
 type Selected = Result<(Vec<PackedSeries>, Completeness), ReadError>;
 
@@ -274,6 +300,14 @@ impl BucketReader for EmptyBucket {
 
     fn cut_off_tenant(&self, _: &Selection) -> Option<TenantName> {
         (self.0 == Condition::BlocksCutOff).then(tenant)
+    }
+
+    fn changes(&self, selection: &Selection, since: Option<u64>) -> Option<Changed> {
+        Some(self.1.since(since, selection))
+    }
+
+    fn completeness(&self, _: &Selection, _: BucketShare) -> Completeness {
+        Completeness::complete()
     }
 
     async fn select(&self, _: &Selection, _: BucketShare, _: &BTreeSet<Ulid>) -> Selected {

@@ -1,0 +1,161 @@
+//! The view of the cluster that a read needs.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster::state::Effect;
+use cluster::{Domains, Loss};
+use proto::{Matcher, NodeId, TenantName};
+use storage::erase::TenantTombstones;
+
+use super::TimeRange;
+
+/// One hashring and its replicas.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RingReplicas {
+    /// Its name.
+    pub name: String,
+    /// The minimum number of copies of an acknowledged write (W).
+    pub ack_copies: usize,
+    /// All nodes that may hold its samples.
+    pub nodes: BTreeSet<NodeId>,
+    /// The nodes whose disks count as lost. Reads do not query them.
+    pub lost: BTreeSet<NodeId>,
+    /// For each removed replica, the latest sample time that it may have held; newest first.
+    pub removed_ms: Vec<i64>,
+    /// Acknowledged samples that may be gone.
+    pub loss: Option<Loss>,
+}
+
+impl RingReplicas {
+    /// A ring that never lost or removed a node.
+    #[cfg(test)]
+    pub fn of(name: &str, ack_copies: usize, nodes: BTreeSet<NodeId>) -> RingReplicas {
+        RingReplicas {
+            name: name.to_owned(),
+            ack_copies,
+            nodes,
+            lost: BTreeSet::new(),
+            removed_ms: Vec::new(),
+            loss: None,
+        }
+    }
+}
+
+/// The cluster as a read needs it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReadView {
+    /// This node.
+    pub own: NodeId,
+    /// Whether this node has a lease. Without one it may not know all replicas, so no result is
+    /// complete.
+    pub is_lease_valid: bool,
+    /// All rings.
+    pub rings: Vec<RingReplicas>,
+    /// The nodes that the leader believes to be alive.
+    pub live: BTreeSet<NodeId>,
+    /// Names of the members, for warnings.
+    pub names: BTreeMap<NodeId, String>,
+}
+
+impl ReadView {
+    /// The other nodes that a read may query: all replicas whose disks are not lost.
+    pub fn remote_replicas(&self) -> BTreeSet<NodeId> {
+        let all = self.rings.iter().flat_map(|ring| ring.nodes.difference(&ring.lost).copied());
+        all.filter(|node| *node != self.own).collect()
+    }
+
+    /// The node's name, or its id if it has none.
+    pub fn name_of(&self, node: NodeId) -> String {
+        self.names.get(&node).cloned().unwrap_or_else(|| node.to_string())
+    }
+}
+
+/// The cluster as a read of some tenants needs it.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct TenantView {
+    /// A hashring appears once for each set of nodes that these tenants live on.
+    pub view: ReadView,
+    /// The failure domains (nodes or zones) at the time of the view.
+    pub domains: Domains,
+    /// Whether a hashring appears with only some of its nodes.
+    pub is_narrowed: bool,
+    /// For tenants that are placed on some nodes, the shard owners. Their other nodes hold little.
+    pub owners: BTreeSet<NodeId>,
+}
+
+/// Gives reads access to the current cluster state.
+pub trait Views: Send + Sync {
+    /// The current view.
+    fn view(&self) -> ReadView;
+    /// The current view for a read of these times.
+    fn view_of(&self, _times: TimeRange) -> ReadView {
+        self.view()
+    }
+    /// The current view for a read of these times, and of the tenants that the matchers select.
+    fn view_for(&self, times: TimeRange, _tenants: &[Matcher]) -> TenantView {
+        let (domains, owners) = Default::default();
+        TenantView { view: self.view_of(times), domains, is_narrowed: false, owners }
+    }
+    /// Whether a ring may have samples of these times of a tenant that the matchers select.
+    fn may_have(&self, _ring: &str, _tenants: &[Matcher], _times: TimeRange) -> bool {
+        true
+    }
+    /// The tenants that are being deleted. No source may show them.
+    fn deleted_tenants(&self) -> Vec<String> {
+        Vec::new()
+    }
+    /// The deleted tenants whose old samples a node still has to clear; `None` is this node.
+    fn tenants_to_clear(&self, _node: Option<NodeId>) -> Vec<String> {
+        Vec::new()
+    }
+    /// The tombstones of the tenants that the matchers select. The default is for a view without
+    /// deletions: a view that wraps another one must forward this, or deleted series show again.
+    fn tombstones(&self, _tenants: &[Matcher], _effect: Effect) -> TenantTombstones {
+        TenantTombstones::new()
+    }
+    /// The state with the cutoffs of retention rules. A view that wraps another must forward it.
+    fn state(&self) -> Option<Arc<cluster::ClusterState>> {
+        None
+    }
+    /// When the tenant's last correction that overlaps these times took effect.
+    fn corrected_ms(&self, _tenant: &TenantName, _times: TimeRange) -> Option<i64> {
+        None
+    }
+    /// Whether all nodes support exemplar queries. Until they do, no exemplars are stored.
+    fn stores_exemplars(&self) -> bool {
+        true
+    }
+    /// Whether the cluster has a bucket, whatever this node's flags say.
+    fn has_bucket(&self) -> bool {
+        false
+    }
+    /// The nodes whose data loss an operator has accepted and no shared bucket makes up for, each
+    /// with the time before which its samples have expired.
+    fn accepted_damage(&self) -> BTreeMap<NodeId, i64> {
+        BTreeMap::new()
+    }
+    /// Whether the cluster has listed imported or adopted blocks of these times.
+    fn has_imports(&self, _times: TimeRange) -> bool {
+        false
+    }
+    /// Whether an HA pair of the selected tenants has been changing its elected server `within`
+    /// this time, which can affect a read that ends at `end_ms`.
+    fn is_switching(&self, _tenants: &[Matcher], _end_ms: i64, _within: Duration) -> bool {
+        false
+    }
+    /// Why the default evaluation time of a query ("now") may be wrong.
+    fn why_time_is_uncertain(&self) -> Option<String> {
+        None
+    }
+    /// Whether this node is leaving the cluster, or has left it.
+    fn is_drained(&self) -> bool {
+        false
+    }
+    /// Whether this process has ever had a lease. Until then its state may miss deletions.
+    fn has_caught_up(&self) -> bool {
+        true
+    }
+}
