@@ -57,6 +57,7 @@
 //! | I55 | queries show no switch, and no change of the setting | `pairs::judge` |
 //! | I56 | rules wait for a switch | `pairs::judge` |
 //! | I57 | a pair keeps its terms until its tenant is deleted | `operator::electing` |
+//! | I58 | a cached graph equals a fresh one | `refreshing` |
 //!
 //! I20, determinism, is checked over whole runs.
 

@@ -36,6 +36,7 @@ mod pairs;
 mod plan;
 mod planted;
 pub mod random;
+mod refreshing;
 mod report;
 mod rules;
 mod run;

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 use crate::error::SimulationError;
 use crate::random::Random;
 use crate::report::Ending;
-use crate::takeover;
+use crate::{refreshing, takeover};
 
 mod backfilling;
 mod backing_up;
@@ -20,6 +20,7 @@ mod deleting;
 mod disks;
 mod electing;
 mod expiring;
+mod graphing;
 mod importing;
 mod judging;
 mod members;
@@ -112,6 +113,8 @@ struct Run {
     standby: Option<Standby>,
     /// What the operator has done, for the report of a failure.
     done: Vec<String>,
+    /// Whether a graph has come from the cache.
+    has_hit: bool,
 }
 
 /// Runs a seed.
@@ -128,6 +131,7 @@ pub fn run(seed: u64) -> Ending {
         snapshots: None,
         standby: None,
         done: Vec::new(),
+        has_hit: false,
     };
     let mut counts = BTreeMap::new();
     let outcome = run.execute(seed, &mut counts);
@@ -178,11 +182,18 @@ impl Run {
             step(self)?;
             self.check_terms()?;
             self.check_complete()?;
+            self.check_graphs()?;
         }
         // Few runs draw this step after a deletion.
         self.note("| await erasure");
         self.await_erasure()?;
         self.check_complete()?;
+        // The second time, at least, nothing has changed.
+        self.check_graphs()?;
+        self.check_graphs()?;
+        if !self.has_hit {
+            return Err(refreshing::no_hit().into());
+        }
         self.note("| snapshot");
         self.snapshot_into_bucket()?;
         if self.site.nodes.len() == 1 && self.sometimes(50, "| snapshot without a bucket") {

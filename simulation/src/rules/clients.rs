@@ -176,6 +176,12 @@ async fn ask(path: &str, query: &str, trace: &SharedTrace) -> Option<Vec<Series>
     ask_node("node-0", path, query, LIMIT, trace).await
 }
 
+/// The body of a response, whatever its status.
+pub async fn get(node: &str, path: &str, limit: Duration, trace: &SharedTrace) -> Option<Bytes> {
+    let request = Request::get(path).body(Full::new(Bytes::new())).ok()?;
+    Some(client::send(node, HTTP_PORT, request, limit, trace).await.ok()?.body)
+}
+
 pub async fn ask_node(
     node: &str,
     path: &str,
@@ -184,9 +190,7 @@ pub async fn ask_node(
     trace: &SharedTrace,
 ) -> Option<Vec<Series>> {
     let path = format!("/api/v1/{path}partial_response=false&query={}", percent_encoded(query));
-    let request = Request::get(path).body(Full::new(Bytes::new())).ok()?;
-    let answer = client::send(node, HTTP_PORT, request, limit, trace).await.ok()?;
-    let body: Value = serde_json::from_slice(&answer.body).ok()?;
+    let body: Value = serde_json::from_slice(&get(node, &path, limit, trace).await?).ok()?;
     let all = body["data"]["result"].as_array()?.iter().map(|series| {
         let values = series["values"].as_array()?.iter();
         let values = values.map(|point| {

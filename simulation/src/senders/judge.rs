@@ -1,13 +1,15 @@
-//! Queries the nodes while the senders write, and checks I45 to I48.
+//! Queries the nodes while the senders write, and checks I45 to I48, and I58.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
 use super::script::{CALM_MS, END_MS, RATE, SCRAPE_MS, Scrape, TARGETS, Target};
 use super::{LIMIT, NODES, WriteLock, sleep_until};
+use crate::client::percent_encoded;
 use crate::error::SimulationError;
 use crate::random::Random;
-use crate::rules::clients::ask_node;
+use crate::refreshing;
+use crate::rules::clients::{ask_node, get};
 use crate::trace::SharedTrace;
 use crate::world::clock::EPOCH_MS;
 
@@ -26,6 +28,7 @@ groups:
   rules: [{alert: Always, expr: 'sum(orders_total) or vector(1)'}]
 ";
 const VERSIONS: &str = "count by (instance) (build_info)";
+const GRAPHS: [&str; 3] = ["build_info", "sum(rate(requests_total[1m]))", "orders_total"];
 /// The interval of the alert, `--rules.alert-wait`, and time to evaluate it.
 const ALERT_AGE_S_MAX: f64 = 25.0;
 
@@ -55,10 +58,15 @@ impl Judge {
             let writes = self.writes.clone();
             let paused = writes.write().await;
             self.check_versions("build_info", now_ms..=now_ms).await?;
+            self.check_graph(now_ms).await?;
             drop(paused);
             let past_ms = self.random.between(CALM_MS, now_ms) / 1000 * 1000 - 10_000;
             self.check_versions(VERSIONS, past_ms..=past_ms).await?;
             self.check_alert(now_ms).await?;
+        }
+        let metrics = get(NODES[0], "/metrics", LIMIT, &self.trace).await.unwrap_or_default();
+        if !refreshing::has_hit(&metrics) {
+            return Err(refreshing::no_hit().into());
         }
         let all = CALM_MS..=END_MS - 40_000;
         for query in ["build_info", VERSIONS, "versions"] {
@@ -73,6 +81,24 @@ impl Judge {
         let points = self.points(query, 0..=TARGETS - 1, times).await?;
         self.check("I45", query, &points, |point| point.value <= Some(1.0))?;
         self.check("I46", query, &points, |point| point.value.is_some())
+    }
+
+    /// I58: a graph that slides stays right while late samples arrive.
+    async fn check_graph(&self, now_ms: i64) -> Result<()> {
+        let turn = (now_ms / 7_000) as usize;
+        let (node, query) = (NODES[turn % NODES.len()], GRAPHS[turn % GRAPHS.len()]);
+        let end = (EPOCH_MS + now_ms) / 5_000 * 5;
+        let times = format!("start={}&end={end}&step=5", end - 400);
+        let [cached, fresh] = [0, 1].map(async |nocache| {
+            let query = percent_encoded(query);
+            let path = format!("/api/v1/query_range?query={query}&{times}&nocache={nocache}");
+            let body = get(node, &path, LIMIT, &self.trace).await.unwrap_or_default();
+            serde_json::from_slice(&body).unwrap_or_default()
+        });
+        let (cached, fresh) = tokio::join!(cached, fresh);
+        refreshing::judge(&cached, &fresh).map_err(|found| {
+            SimulationError::violation("I58", format!("{query} at {now_ms} {}", found.evidence))
+        })
     }
 
     /// I47: changing servers changes no rate. A reset loses the increase since the last scrape.

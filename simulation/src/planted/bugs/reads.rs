@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 14] = [
+pub const BUGS: [Bug; 19] = [
     bug(
         "G94",
         "skip-too-many",
@@ -100,5 +100,40 @@ pub const BUGS: [Bug; 14] = [
         "a node takes another series for one whose short id it lacks, and ignores the digest",
         &["I1", "I2", "I3"],
         "a query finds samples in a series that they were not sent for",
+    ),
+    bug(
+        "G151",
+        "cache-misses-writes",
+        "a write is not logged as a change",
+        &["I58", "I37", "I41"],
+        "a graph lacks the samples that have arrived late",
+    ),
+    bug(
+        "G152",
+        "cache-misses-the-bucket",
+        "a block that comes or goes in the bucket is not logged as a change",
+        &["I58", "I37", "I41"],
+        "a graph lacks what was imported",
+    ),
+    bug(
+        "G153",
+        "cache-skips-peers",
+        "the cache ignores the changes of other nodes",
+        &["I58", "I37", "I41"],
+        "a graph lacks the samples that only other nodes have",
+    ),
+    bug(
+        "G154",
+        "cache-ignores-state",
+        "the cache ignores deletions and retention rules",
+        &["I58", "I37", "I41"],
+        "a graph shows deleted samples, or lacks them after an undo",
+    ),
+    bug(
+        "G155",
+        "cache-ignores-policy",
+        "the key of a cached result lacks the label policy",
+        &["I58", "I37", "I41"],
+        "a restricted user gets the graph of another one",
     ),
 ];
