@@ -48,7 +48,7 @@ PANELS = (
 REFRESH_S = 15
 # The first ones fill the caches of all nodes.
 WARM_ROUNDS = 3
-ROUNDS = 9
+ROUNDS = 16
 
 
 @dataclass(frozen=True)
@@ -163,8 +163,9 @@ def measure(span: Span, all_graphs: tuple[Graphs, ...], directory: Path, program
                 call.connect(servers_of(installations))
             figures.append([refresh_ms(one, calls, turn) for one in installations])
     for graphs, figures in rounds.items():
-        medians = [statistics.median(own) for own in zip(*figures[WARM_ROUNDS:])]
-        rows(table, f"CPU ms for a refresh of {graphs.title}", installations, medians)
+        # Not the median, because most refreshes of a long range have no new step.
+        means = [statistics.mean(own) for own in zip(*figures[WARM_ROUNDS:])]
+        rows(table, f"CPU ms for a refresh of {graphs.title}", installations, means)
         rows(table, f"CPU ms for the first load of {graphs.title}", installations, figures[0])
     for what, field in (("peak", "VmHWM"), ("resident", "VmRSS"), ("anonymous", "RssAnon")):
         rows(table, f"{what} memory, MiB", installations,
