@@ -149,8 +149,9 @@ pub(super) fn own_until_ms(pair: &Pair, server: &str, from_ms: i64) -> Option<i6
 /// the former server's own. Without another one by then, that sample hides a gap or another shard.
 pub(super) fn continued_by_ms(time_ms: i64, last: LastSample, own_until_ms: i64) -> Option<i64> {
     let may_be_own = !last.is_marker && last.time_ms <= own_until_ms.min(time_ms - 1);
-    let interval_ms = last.interval_ms.unwrap_or(INTERVAL_MS_UNKNOWN).max(time_ms - last.time_ms);
-    may_be_own.then(|| last.time_ms + interval_ms * 3 / 2)
+    let gap_ms = last.interval_ms.unwrap_or(INTERVAL_MS_UNKNOWN) * 3 / 2;
+    // Any later, and the former server's own stale marker could pass for the successor's.
+    may_be_own.then(|| (last.time_ms + gap_ms).max(time_ms + OVERDUE_MS))
 }
 
 /// Whether the elected server has not had a series lately. A gap, as from a restart, does not

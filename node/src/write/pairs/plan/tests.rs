@@ -80,6 +80,7 @@ fn a_former_servers_own_sample_is_no_counterpart_unless_the_series_goes_on_in_ti
     for (last_s, is_marker, expected) in [
         (84, false, Some(108_000)),
         (89, false, Some(111_500)),
+        (55, false, Some(108_000)),
         (84, true, None),
         (95, false, None),
     ] {
