@@ -199,6 +199,7 @@ impl Node {
             tracing::warn!("requests were still in flight after --http-grace-period");
         }
         self.readiness.close();
+        self.cluster.pass_on_sightings().await;
         let parts = &self.querier.parts;
         let saved = reading::save_reads(&parts.metrics, &parts.blocking);
         // A disk that hangs must not keep the node from stopping.

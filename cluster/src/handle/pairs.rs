@@ -16,6 +16,20 @@ impl Cluster {
         self.membership.pairs.lock().add(key, server, seen);
     }
 
+    /// Waits until heartbeats have carried what this node has just reported. A node that stops calls
+    /// it after its last write, or a successor would not know how far the elected server has got.
+    pub async fn pass_on_sightings(&self) {
+        let heartbeat = self.membership.options.timings.heartbeat;
+        let since_ms = self.time_ms().unwrap_or(0) - 2 * heartbeat.as_millis() as i64;
+        let has_news = {
+            let watch = self.membership.pairs.lock();
+            watch.sightings.values().flat_map(Servers::values).any(|it| it.heard_ms >= since_ms)
+        };
+        if has_news && self.state().members.len() > 1 {
+            tokio::time::sleep(heartbeat * 3 / 2).await;
+        }
+    }
+
     /// What any node has reported of the servers of a pair.
     pub fn servers_of(&self, key: &PairKey) -> Servers {
         self.membership.pairs.lock().sightings.get(key).cloned().unwrap_or_default()
