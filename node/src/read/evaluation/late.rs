@@ -94,8 +94,6 @@ pub(crate) struct Punctuality {
     /// Whether such a gap extends past the selector's end. Replicas are read at different moments,
     /// so a read may see one write request and miss the one before it.
     pub has_gap: bool,
-    /// Whether other nodes have run pieces of the query.
-    pub has_pieces: bool,
     /// The latest stale marker up to the query's time.
     pub ended_ms: Option<i64>,
     /// Whether too few sources responded.
@@ -107,11 +105,11 @@ impl Punctuality {
         self.metrics.values().filter_map(|metric| metric.due_ms).max()
     }
 
-    /// Whether only some pieces may have seen a write that was arriving. An overdue sample usually
-    /// shows that, but the series that replaces an ended one is never due.
-    pub(crate) fn may_be_torn(&self, read_ms: i64, has_waited: bool) -> bool {
-        let has_just_ended = self.ended_ms.is_some_and(|ms| read_ms - ms < ARRIVAL_MS);
-        self.has_pieces && self.due_ms().is_none() && (has_waited || has_just_ended)
+    /// Whether the read may have seen only a part of a write that was arriving. An overdue sample
+    /// usually shows that, but the series that replaces an ended one is never due.
+    pub(crate) fn may_be_torn(&self, read_ms: i64, waited_ms: i64) -> bool {
+        self.due_ms().is_none()
+            && self.ended_ms.is_some_and(|ms| read_ms - ms < ARRIVAL_MS + waited_ms)
     }
 }
 
@@ -144,8 +142,6 @@ pub(crate) struct Evidence {
     gap_ms: Option<i64>,
     has_gap: bool,
     ended_ms: Option<i64>,
-    #[serde(skip)]
-    has_pieces: bool,
     /// Set if the series are of several tenants, which share no sender.
     #[serde(skip)]
     pub tenant_label: Option<String>,
@@ -254,7 +250,6 @@ impl Evidence {
         self.gap_ms = self.gap_ms.max(other.gap_ms);
         self.has_gap |= other.has_gap;
         self.ended_ms = self.ended_ms.max(other.ended_ms);
-        self.has_pieces = true;
         self.senders.merge(other.senders);
         if let Some(labels) = &other.unnamed {
             keep_shared(&mut self.unnamed, labels.iter().map(|(name, value)| (&**name, &**value)));
@@ -291,7 +286,6 @@ impl Evidence {
             values,
             gap_ms,
             has_gap,
-            has_pieces,
             ended_ms,
             ..
         } = self;
@@ -307,7 +301,6 @@ impl Evidence {
             values,
             gap_ms,
             has_gap,
-            has_pieces,
             ended_ms,
             is_partial,
         }

@@ -15,6 +15,8 @@ use crate::ruler::waits::{Decision, Terms};
 
 /// Least and most time between two looks at late series, milliseconds.
 const LOOK_EVERY_MS: (i64, i64) = (500, 10_000);
+/// A write stores a new series within this time of its others: it must send the labels first.
+const WRITE_TIME: Duration = Duration::from_millis(250);
 
 impl TenantSource<'_> {
     pub(super) async fn wait_for(
@@ -49,9 +51,11 @@ impl TenantSource<'_> {
                 continue;
             }
             let read_ms = now_ms - millis(began.elapsed());
-            if found.1.may_be_torn(read_ms, waited_ms > 0)
+            if found.1.may_be_torn(read_ms, waited_ms)
                 && !std::mem::replace(&mut has_seen_arrival, true)
             {
+                drop(found);
+                sleep(WRITE_TIME.saturating_sub(began.elapsed())).await;
                 continue;
             }
             // A standby's samples that are stored with their label turn an overdue one into a gap.

@@ -137,3 +137,20 @@ fn a_value_of_the_other_server_leaves_no_gap_for_a_backlog_to_fill() {
         assert_eq!(Vec::from_iter(evidence.returned.into_values()), [expected]);
     }
 }
+
+#[tokio::test]
+async fn a_read_that_finds_a_fresh_stale_marker_may_lack_the_successor() {
+    let mut store = MemoryStore::default();
+    let marker = f64::from_bits(proto::STALE_NAN_BITS);
+    store.add(&[("__name__", "cpu")], &[(84_000, 1.0), (99_000, marker)]);
+    let plan = Engine::default().prepare("cpu", QueryTimes::Instant(100_000)).unwrap();
+    let selected = query::select(&plan, &store).await.unwrap();
+    let mut evidence = Evidence::default();
+    evidence.add(&plan, &selected, &RuleRead { time_ms: 100_000, ..RuleRead::default() }).unwrap();
+    let found = evidence.punctuality();
+    for (read_ms, waited_ms, expected) in
+        [(105_000, 0, true), (110_000, 0, false), (130_000, 25_000, true)]
+    {
+        assert_eq!(found.may_be_torn(read_ms, waited_ms), expected, "{read_ms}");
+    }
+}
