@@ -372,7 +372,11 @@ fn in_order(chunks: &mut Vec<ChunkView<'_>>) {
 }
 
 fn by_time(a: &ChunkView<'_>, b: &ChunkView<'_>) -> Ordering {
-    (a.min_ms, a.max_ms, a.data.len(), a.data).cmp(&(b.min_ms, b.max_ms, b.data.len(), b.data))
+    // The last bytes tell nearly all different chunks apart, and identical ones are the usual case.
+    let key = |it: &ChunkView<'_>| {
+        (it.min_ms, it.max_ms, it.data.len(), it.data.last_chunk::<8>().copied())
+    };
+    key(a).cmp(&key(b))
 }
 
 #[cfg(test)]

@@ -49,6 +49,8 @@ pub fn read_copies<'c>(
             let follows = before == base && chunk.min_ms < start_ms;
             let first = before + usize::from(!follows);
             change_hints(columns, first..columns.len(), Hint::Unknown, Hint::NotReset);
+        } else if before > base && chunk.min_ms <= columns.timestamps[before - 1] {
+            drop_repeated(columns, base..before);
         }
         slot.hold_decoded(columns.samples())?;
     }
@@ -271,6 +273,26 @@ fn read_replica(
         return read_wanted(replica.raw.iter().copied(), wanted, slot, columns);
     }
     read_downsampled(std::slice::from_ref(replica), wanted, ReadPurpose::Range, slot, columns)
+}
+
+/// Removes the first floats after `earlier` if they repeat a run of those. Copies mostly differ
+/// only in the borders of their chunks, and then need no sorting.
+fn drop_repeated(columns: &mut Columns, earlier: Range<usize>) {
+    if planted!("count-first-sample-twice") {
+        return;
+    }
+    let Columns { timestamps, values, .. } = columns;
+    let Some(first_ms) = timestamps.get(earlier.end) else { return };
+    let at = earlier.start + timestamps[earlier.clone()].partition_point(|ms| ms < first_ms);
+    let count = (earlier.end - at).min(timestamps.len() - earlier.end);
+    let [old, new] = [at, earlier.end].map(|start| start..start + count);
+    let both = values[old.clone()].iter().zip(&values[new.clone()]);
+    if timestamps[old] == timestamps[new.clone()]
+        && both.fold(true, |all, (a, b)| all & (a.to_bits() == b.to_bits()))
+    {
+        timestamps.drain(new.clone());
+        values.drain(new);
+    }
 }
 
 /// Sorts the samples from `base` on by time. `choose` folds values with equal timestamps into one,
