@@ -7,6 +7,7 @@ use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
 
 use super::{ABSENT, Row, RowLabels, Run, Sink, any_present, present};
 use crate::error::QueryError;
+use crate::functions::Window;
 use crate::plan::Grid;
 use crate::syntax::{Expr, ExprKind};
 
@@ -33,10 +34,9 @@ impl Run<'_> {
         sink: &mut Sink<'_>,
     ) -> Result<(), QueryError> {
         let _memory = self.reserve_row(grid)?;
-        let windows = self.range_windows(arg, grid)?;
         let mut values = vec![1.0; grid.count];
-        self.range_rows(arg, grid, &mut |_, row| {
-            windows.sweep(&row.columns.timestamps, |step, _| values[step] = ABSENT);
+        self.window(Window::Present, std::slice::from_ref(arg), grid, &mut |_, row| {
+            present(&row.values).for_each(|(step, _)| values[step] = ABSENT);
             Ok(())
         })?;
         self.emit_absent(arg, &mut values, sink)

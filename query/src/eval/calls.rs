@@ -79,7 +79,7 @@ impl Run<'_> {
     }
 
     /// Streams a window function of a range selector or subquery.
-    fn window(
+    pub(super) fn window(
         &mut self,
         function: Window,
         args: &[Expr],

@@ -207,6 +207,7 @@ proptest! {
                 "rate(requests_total[1m])",
                 "increase(requests_total[7m])",
                 "sum_over_time(requests_total[3m])",
+                "absent_over_time(info{pod='1'}[20s])",
                 "max_over_time(requests_total[1m:20s])",
                 // It adds up the steps of a counter, which can round differently.
                 "round(increase(sum(requests_total)[2m:20s]), 1e-3)",
