@@ -30,6 +30,8 @@ pub(super) struct RegularRun<'c> {
     times: &'c [i64],
     /// The scrape interval is at least this long throughout.
     interval_ms: i64,
+    /// When the next value is due, or a stale marker has come in its place a moment earlier.
+    end_ms: i64,
 }
 
 impl RegularRun<'_> {
@@ -37,7 +39,7 @@ impl RegularRun<'_> {
     /// late by a few milliseconds divides them.
     pub(super) fn on_time_ms(&self) -> impl Iterator<Item = Range<i64>> {
         let spans = self.times[DISTANCES..].chunk_by(|a, b| b - a <= self.interval_ms);
-        spans.map(|it| it[0]..it[it.len() - 1].saturating_add(self.interval_ms))
+        spans.map(|it| it[0]..self.end_ms.min(it[it.len() - 1].saturating_add(self.interval_ms)))
     }
 
     /// Those of its steps at which the next value is due. This visits few values for each step.
@@ -74,7 +76,10 @@ pub(super) fn runs(copy: &ServerCopy, seen_ms: i64) -> impl Iterator<Item = Regu
             let (end, interval_ms) = regular_end(copy, start, distance_ms);
             start = start.max(end - 1);
             if end - first > DISTANCES {
-                return Some(RegularRun { times: &samples.timestamps[first..end], interval_ms });
+                let due_ms = copy.time_ms(end - 1).saturating_add(interval_ms);
+                let end_ms = samples.timestamps.get(end).map_or(due_ms, |ms| due_ms.min(*ms));
+                let times = &samples.timestamps[first..end];
+                return Some(RegularRun { times, interval_ms, end_ms });
             }
         }
         None
@@ -114,8 +119,7 @@ pub(super) fn open_steps(first: &ServerCopy, ranges: &Ranges, is_range: bool) ->
     let seen_ms = window.end().saturating_sub(*window.start()).min(MARGIN_MS) + MARGIN_MS;
     for run in runs(first, seen_ms) {
         let after_start = ranges.steps_over(i64::MIN..=run.times[0]).end;
-        let end_ms = run.times[run.times.len() - 1].saturating_add(run.interval_ms);
-        let until = ranges.steps_over(end_ms..=i64::MAX).start;
+        let until = ranges.steps_over(run.end_ms..=i64::MAX).start;
         let from = ranges.steps_over(run.times[DISTANCES]..=i64::MAX).start;
         let from = if is_range { from.max(after_start) } else { from };
         if from < until {

@@ -77,6 +77,16 @@ fn a_version_that_returns_waits_for_the_leader_although_that_has_lost_its_stale_
 }
 
 #[test]
+fn a_failed_scrape_right_after_a_late_one_hides_nothing() {
+    let mut stored = Stored::new();
+    add(&mut stored, "a", 0, "1 1 1 1 1 1 1 1 ! 1", "");
+    stored.values_mut().for_each(|samples| samples[7].0 += 40);
+    add(&mut stored, "b", 12, &["1"; 10].join(" "), "");
+    let found = PairNode::with(&stored, false).graph("info", 0, 270_000, 30_000);
+    assert!(found.contains_key(&240_000), "{found:?}");
+}
+
+#[test]
 fn a_series_that_comes_and_goes_has_as_many_samples_as_one_server_in_a_stitched_range() {
     for offset_s in [1, 10, 15, 20, 25] {
         for second in ["1 1 ! ! ! ! ! ! ", "! 1 1 ! ! ! ! ! "] {
