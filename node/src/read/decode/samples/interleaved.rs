@@ -5,7 +5,7 @@ use proto::is_stale;
 use query::Columns;
 use storage::chunk::two_senders::{DISTANCE_MS_MAX, is_false_reset, repeats_scrape};
 
-/// A counter without a false reset is checked for duplicate scrapes only in this many last samples.
+/// This many samples in a row show whether scrapes come twice.
 const CHECKED_SAMPLES: usize = 7;
 
 /// If several senders wrote the counter from `base` on, keeps one sample of each scrape and returns
@@ -13,7 +13,7 @@ const CHECKED_SAMPLES: usize = 7;
 pub(super) fn thin_out(columns: &mut Columns, base: usize, may_fall: bool) -> bool {
     let counter = SenderCounter { columns, base };
     let has_false_reset = may_fall && (base + 1..columns.len()).any(|at| counter.falls_back(at));
-    if !has_false_reset && !comes_in_bursts(&columns.timestamps[base..]) {
+    if !has_false_reset && !has_bursts(&columns.timestamps[base..]) {
         return false;
     }
     let all = columns.split_off(base);
@@ -26,10 +26,18 @@ pub(super) fn thin_out(columns: &mut Columns, base: usize, may_fall: bool) -> bo
     columns.len() - base < all.len()
 }
 
-/// Whether the last samples come in tight groups, as when several senders write each scrape.
-fn comes_in_bursts(times: &[i64]) -> bool {
-    let last = &times[times.len().saturating_sub(CHECKED_SAMPLES)..];
-    let distances = last.array_windows().map(|[a, b]| b.saturating_sub(*a));
+/// Whether the samples come in tight groups at any time, so that no later ones can hide that.
+fn has_bursts(times: &[i64]) -> bool {
+    // This form vectorizes, and nearly all series end here.
+    let spare =
+        times.array_windows().map(|[a, b]| b.wrapping_sub(*a).wrapping_sub(DISTANCE_MS_MAX));
+    spare.fold(0, |all, ms| all | ms) < 0
+        && times.windows(CHECKED_SAMPLES.min(times.len())).any(are_bursts)
+}
+
+/// Whether some samples come in tight groups, as when several senders write each scrape.
+fn are_bursts(times: &[i64]) -> bool {
+    let distances = times.array_windows().map(|[a, b]| b.saturating_sub(*a));
     if distances.clone().all(|distance_ms| distance_ms >= DISTANCE_MS_MAX) {
         return false;
     }
@@ -41,7 +49,7 @@ fn comes_in_bursts(times: &[i64]) -> bool {
     let short = is_short.filter(|is| *is).count();
     let long = distances.filter(|distance_ms| *distance_ms >= long_ms - 2 * short_ms).count();
     // A single long distance among many short ones is an outage.
-    bursts >= 2 && short + long + 1 == last.len() && short <= 2 * long
+    bursts >= 2 && short + long + 1 == times.len() && short <= 2 * long
 }
 
 #[derive(Clone, Copy)]
@@ -86,6 +94,11 @@ mod tests {
             ("0:90 2:91 5:90 10000:95 10001:94 10004:95", Some("90 95")),
             ("0:900 1500:899 10000:910 11500:912", Some("900 910")),
             ("0:90 3:89 10000:95 10002:0 20000:5 20001:5", Some("90 95 5")),
+            // The second sender has stopped.
+            (
+                "0:1 3:1 9000:2 9002:2 18000:3 18001:3 27000:4 36000:5 45000:6 54000:7 63000:8",
+                Some("1 2 3 4 5 6 7 8"),
+            ),
             // One sender: resets, a zero at the start time, a last export, and an outage.
             ("0:900 10000:899 20000:3", None),
             ("0:0 500:7 60000:0 60500:7", None),
