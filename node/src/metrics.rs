@@ -28,6 +28,7 @@ mod labels;
 pub(crate) mod pairs;
 pub(crate) mod placement;
 mod process;
+mod queries;
 mod rules;
 mod tenants;
 
@@ -489,34 +490,6 @@ impl Metrics {
     pub fn count_refused(&self, tenant: &TenantName, samples: usize) {
         let labels = self.visitor_labels(tenant);
         self.tenant_rejected_samples.get_or_create(&labels).inc_by(samples as u64);
-    }
-
-    /// Counts a query that has ended. Those over several tenants count for the others.
-    pub fn count_query(&self, payer: &Option<TenantName>, time: Duration) {
-        let labels = self.payer_labels(payer);
-        if let Some(tenant) = payer {
-            self.activity.lock().end_query(tenant);
-        }
-        self.tenant_queries.get_or_create(&labels).inc();
-        self.tenant_query_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
-    }
-
-    fn payer_labels(&self, payer: &Option<TenantName>) -> TenantLabels {
-        match payer {
-            Some(tenant) => self.visitor_labels(tenant),
-            None => TenantLabels { tenant: OTHER_TENANTS.to_owned() },
-        }
-    }
-
-    /// Counts CPU time of a read. That of one over several tenants counts for the others.
-    pub(crate) fn count_read_cpu(&self, payer: &Option<TenantName>, time: Duration) {
-        let labels = self.payer_labels(payer);
-        self.tenant_query_cpu_seconds.get_or_create(&labels).inc_by(time.as_secs_f64());
-    }
-
-    /// Counts CPU time of a tenant that has `max_query_cores`.
-    pub fn count_query_cpu(&self, tenant: &TenantName, time: Duration) {
-        self.count_read_cpu(&Some(tenant.clone()), time);
     }
 
     /// Sets the series of each tenant.
