@@ -76,7 +76,8 @@ impl ChangeLog {
         if journal::planted!("cache-misses-writes") {
             return;
         }
-        let (mut first_ms, mut last_ms) = (i64::MAX, i64::MIN);
+        let mut first_ms = i64::MAX;
+        let mut last_ms = i64::MIN;
         for times_ms in [&record.timestamps[..], record.histograms.timestamps()] {
             first_ms = times_ms.iter().copied().fold(first_ms, i64::min);
             last_ms = times_ms.iter().copied().fold(last_ms, i64::max);
@@ -184,7 +185,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_change_is_forgotten(all in vec((0..1_000i64, any::<bool>()), 1..300), from in 0..999i64) {
+        fn no_change_is_forgotten(
+            all in vec((0..1_000i64, any::<bool>()), 1..300),
+            from in 0..999i64,
+        ) {
             let log = ChangeLog::default();
             let selection = of_a(from, from + 100);
             let mut tokens = Vec::new();

@@ -16,8 +16,8 @@ impl Cluster {
         self.membership.pairs.lock().add(key, server, seen);
     }
 
-    /// Waits until heartbeats have carried what this node has just reported. A node that stops calls
-    /// it after its last write, or a successor would not know how far the elected server has got.
+    /// Waits until heartbeats have carried what this node has just reported. A node that stops
+    /// calls it after its last write, or no successor would know how far the elected server got.
     pub async fn pass_on_sightings(&self) {
         let heartbeat = self.membership.options.timings.heartbeat;
         let since_ms = self.time_ms().unwrap_or(0) - 2 * heartbeat.as_millis() as i64;

@@ -128,8 +128,8 @@ impl Pipeline {
         stages.series(&self.context, selection).await.is_ok_and(|it| it.notices.is_empty())
     }
 
-    /// [`Pipeline::series`] for selections without chunks. `encode` gets the series, their labels and why
-    /// data is missing, on the thread that has merged them.
+    /// [`Pipeline::series`] for selections without chunks. `encode` gets the series, their labels
+    /// and why data is missing, on the thread that has merged them.
     pub(crate) async fn label_sets<T: Send + 'static>(
         &self,
         selections: &[Selection],

@@ -61,7 +61,8 @@ impl RaisedOfMetric {
 
     pub(super) fn within(&self, times_ms: RangeInclusive<i64>) -> Option<RaisedOfMetric> {
         let by_time = BTreeMap::from_iter(self.by_time.range(times_ms).map(|(ms, it)| (*ms, *it)));
-        let (metric, place) = (self.metric.clone(), self.place.clone());
+        let metric = self.metric.clone();
+        let place = self.place.clone();
         (!by_time.is_empty()).then_some(RaisedOfMetric { metric, place, by_time })
     }
 

@@ -50,7 +50,8 @@ impl KeptSteps {
         let wanted = plan.grid.count - usize::from(self.notes.has_texts());
         let count = wanted.min(self.grid.count - first);
         let Some(changed_ms) = changed_ms else { return count };
-        let (mut unchanged, mut changed) = (0, count);
+        let mut unchanged = 0;
+        let mut changed = count;
         while unchanged < changed {
             let step = unchanged.midpoint(changed);
             match plan.last_read_ms(step) < changed_ms {

@@ -86,7 +86,8 @@ impl Judge {
     /// I58: a graph that slides stays right while late samples arrive.
     async fn check_graph(&self, now_ms: i64) -> Result<()> {
         let turn = (now_ms / 7_000) as usize;
-        let (node, query) = (NODES[turn % NODES.len()], GRAPHS[turn % GRAPHS.len()]);
+        let node = NODES[turn % NODES.len()];
+        let query = GRAPHS[turn % GRAPHS.len()];
         let end = (EPOCH_MS + now_ms) / 5_000 * 5;
         let times = format!("start={}&end={end}&step=5", end - 400);
         let [cached, fresh] = [0, 1].map(async |nocache| {

@@ -33,7 +33,7 @@ pub struct NodeChanges {
 /// What the reads of a query have relied on.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Basis {
-    /// The nodes that have responded.
+    /// The replicas that have responded.
     pub nodes: BTreeSet<NodeId>,
     /// The [digest](digest_of) of the cluster state that all reads have seen. `None` if they have
     /// seen different ones, or if a value depends on how the query was divided.

@@ -117,7 +117,8 @@ async fn reuse<T: Send + 'static, F: FnOnce(QueryResult) -> T + Send + 'static>(
     finish: F,
 ) -> Result<Result<T, F>, QueryError> {
     let rest = reused..keeper.plan.grid().count;
-    let (own, held) = (keeper.clone(), space.part());
+    let own = keeper.clone();
+    let held = space.part();
     let join = move |fresh: Option<QueryResult>| {
         // A notice may hold for the reused steps too, or change how they are read.
         if held.slot().has_notices() {
@@ -200,7 +201,7 @@ fn key_of(plan: &Plan, lookback_ms: i64, space: &QuerySpace) -> Option<Key> {
     let times_ms = [grid.step_ms, grid.start_ms.rem_euclid(grid.step_ms), lookback_ms];
     let all = (plan.query(), times_ms, reader, names_of(scope), allowed, labels, resolution_max_ms);
     let bytes = postcard::to_allocvec(&all).expect("a vector has room");
-    Some(Key { payer: scope.payer(), bytes: bytes.into() })
+    Some(Key { payer: scope.named().next().cloned(), bytes: bytes.into() })
 }
 
 fn names_of(scope: &TenantScope) -> Option<Vec<&str>> {

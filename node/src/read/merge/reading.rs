@@ -47,6 +47,8 @@ impl MergedSeries {
             wanted.aggregate = Aggregate::Sum;
         }
         if self.is_of_pair(index) && self.is_comparable(index) {
+            // Which values it takes can depend on where the read starts.
+            self.slot.forbid_caching();
             let group = self.group_of(index);
             let joining = Joining { group: group.as_ref().map(|it| it as &dyn Group), ..joining };
             return read_joined(&self.raw_servers(index), joining, &wanted, &self.slot, columns);

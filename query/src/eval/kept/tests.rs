@@ -1,3 +1,5 @@
+//! Kept steps, joined with fresh ones, equal the result of the whole query.
+
 use std::sync::atomic::AtomicBool;
 
 use proptest::collection::vec;

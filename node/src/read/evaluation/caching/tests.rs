@@ -10,9 +10,9 @@ use super::*;
 use crate::config::QueryConfig;
 use crate::env::SystemClock;
 use crate::metrics::{Metrics, ResultLabels};
-use crate::read::context::{Admission, Notice, Sources};
+use crate::read::context::{Admission, Notice, ReadView, RingReplicas, Sources, TimeRange, Views};
 use crate::read::evaluation::{Querier, QueryOptions, QueryParts};
-use crate::read::fakes::{FakeReplica, FakeViews, sources};
+use crate::read::fakes::{FakeReplica, sources};
 use crate::tenants::label_policy::{Allowed, LabelPolicy};
 
 const MINUTE_MS: i64 = 60_000;
@@ -24,9 +24,23 @@ struct Dashboard {
     nodes: Vec<(u64, FakeReplica)>,
     has_lease: bool,
     copies: usize,
+    /// The node of a hashring for other tenants.
+    other_ring: Option<u64>,
     query: &'static str,
     minutes: [i64; 2],
     change: fn(&mut QueryOptions),
+}
+
+struct TwoRings(ReadView);
+
+impl Views for TwoRings {
+    fn view(&self) -> ReadView {
+        self.0.clone()
+    }
+
+    fn may_have(&self, ring: &str, _: &[Matcher], _: TimeRange) -> bool {
+        ring != "other"
+    }
 }
 
 impl Dashboard {
@@ -47,6 +61,7 @@ impl Dashboard {
             nodes: nodes.collect(),
             has_lease: true,
             copies: 2,
+            other_ring: None,
             query: "sum(m{tenant_id='a'})",
             minutes: [20, 79],
             change: |_| {},
@@ -63,7 +78,9 @@ impl Dashboard {
         let mut view = sources.views.view();
         view.is_lease_valid = self.has_lease;
         view.live = self.nodes.iter().map(|(node, _)| NodeId(*node)).collect();
-        sources.views = Arc::new(FakeViews(view.into()));
+        let other = self.other_ring.map(|node| RingReplicas::of("other", 1, [NodeId(node)].into()));
+        view.rings.extend(other);
+        sources.views = Arc::new(TwoRings(view));
         sources
     }
 
@@ -182,6 +199,15 @@ async fn a_result_is_not_kept_if_it_has_a_notice_or_a_node_gave_no_token() {
         dashboard.refresh().await;
         assert_eq!(dashboard.refresh().await, ("absent", 0));
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_of_another_hashring_need_no_token() {
+    let mut dashboard = Dashboard::new();
+    dashboard.other_ring = Some(4);
+    dashboard.nodes.push((4, FakeReplica::default()));
+    dashboard.refresh().await;
+    assert_eq!(dashboard.refresh().await, ("hit", 60));
 }
 
 #[tokio::test(start_paused = true)]

@@ -338,7 +338,11 @@ impl<'c> ReplicaSet<'c> {
         let mut damaged = BTreeSet::new();
         for (source, reply) in replies {
             if let (SourceId::Node(node), Ok((_, completeness))) = (source, &reply) {
-                self.slot.basis().into_iter().for_each(|it| _ = it.lock().nodes.insert(node));
+                // Other nodes respond too, but have none of these samples.
+                let is_replica = view.rings.iter().any(|ring| ring.nodes.contains(&node));
+                if let Some(basis) = self.slot.basis().filter(|_| is_replica) {
+                    basis.lock().nodes.insert(node);
+                }
                 damaged.extend(Code::DamagedData.is_in(&completeness.reason).then_some(node));
             }
             match (source, replica_read(&reply)) {
