@@ -33,8 +33,11 @@ pub struct Sighting {
     pub heard_ms: i64,
     /// When a node last had kept requests of it left to store.
     pub replaying_ms: i64,
-    /// A scrape interval that its switches have found in the stored series.
+    /// The shortest scrape interval that its last switch has found in the stored series. A gap in
+    /// a series looks like a longer one.
     pub interval_ms: i64,
+    /// Where the term before that switch ended.
+    pub interval_at_ms: i64,
     /// When checks last found that the elected server lacks many of its series.
     pub differs_ms: i64,
     /// When checks last found that the elected server lacks series of one target, and that target.
@@ -54,12 +57,20 @@ impl Sighting {
         (now_ms - at_ms < TARGET_NAMED_FOR_MS && !self.differs(now_ms)).then_some(target)
     }
 
+    /// Of two intervals, that with the higher rank counts.
+    fn interval_rank(&self) -> Option<(i64, i64)> {
+        (self.interval_ms > 0).then_some((self.interval_at_ms, -self.interval_ms))
+    }
+
     fn add(&mut self, other: &Sighting) {
         self.newest_ms = self.newest_ms.max(other.newest_ms);
         self.last_ms = self.last_ms.max(other.last_ms);
         self.heard_ms = self.heard_ms.max(other.heard_ms);
         self.replaying_ms = self.replaying_ms.max(other.replaying_ms);
-        self.interval_ms = self.interval_ms.max(other.interval_ms);
+        if other.interval_rank() > self.interval_rank() {
+            self.interval_ms = other.interval_ms;
+            self.interval_at_ms = other.interval_at_ms;
+        }
         self.differs_ms = self.differs_ms.max(other.differs_ms);
         if other.lacking > self.lacking {
             self.lacking.clone_from(&other.lacking);

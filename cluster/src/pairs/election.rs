@@ -138,8 +138,8 @@ fn open(pair: &Pair, servers: &Servers, round: &Round<'_>, closed_at: u64) -> Op
 impl Race {
     fn note_pauses(&mut self, servers: &Servers) {
         // While the servers alternate, the stored samples can be half an interval apart.
-        let found_ms = servers.values().map(|seen| seen.interval_ms).max().unwrap_or(0);
-        let interval_ms = 2 * found_ms + JITTER_MS;
+        let found = servers.values().max_by_key(|seen| seen.interval_rank());
+        let interval_ms = 2 * found.map_or(0, |seen| seen.interval_ms) + JITTER_MS;
         self.pauses.retain(|server, _| servers.contains_key(server));
         for (server, seen) in servers {
             self.pauses.entry(server.clone()).or_default().note(seen.newest_ms, interval_ms);

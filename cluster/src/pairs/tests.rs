@@ -99,6 +99,20 @@ fn an_earlier_outage_does_not_delay_a_switch() {
 }
 
 #[test]
+fn a_gap_in_one_series_does_not_make_outages_look_like_pauses() {
+    let mut leader = Leader::new();
+    for (interval_at_ms, interval_ms) in [(1, 60_000), (2, 15_000), (2, 45_000), (3, 0)] {
+        let seen = Sighting { interval_ms, interval_at_ms, ..Sighting::default() };
+        leader.watch.add(&key(), "a", &seen);
+    }
+    for before_ms in [160_000, 105_000, 50_000] {
+        leader.hear("a", START_MS - before_ms);
+        leader.round(START_MS - before_ms);
+    }
+    assert_eq!(leader.play(5, 2, 60), Some(78));
+}
+
+#[test]
 fn a_shard_does_not_take_over_from_one_that_restarts() {
     let mut leader = Leader::new();
     leader.watch.add(&key(), "b", &Sighting { differs_ms: START_MS, ..Sighting::default() });

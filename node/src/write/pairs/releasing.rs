@@ -55,7 +55,10 @@ impl Ingester {
         let asked = Vec::from_iter((0..request.series()).map(|at| (at, until_ms)));
         let lasts = self.router.last_samples(&request, &asked, Reading::First).await?;
         let intervals_ms = lasts.iter().filter_map(|last| (*last)?.interval_ms);
-        self.report(server, |seen| seen.interval_ms = intervals_ms.min().unwrap_or(0));
+        self.report(server, |seen| {
+            seen.interval_ms = intervals_ms.min().unwrap_or(0);
+            seen.interval_at_ms = until_ms;
+        });
         let of_new = Floor::of_new_series(until_ms, lasts.iter().flatten());
         let mut floors = KeyedMap::default();
         let mut new = Vec::new();
