@@ -262,6 +262,11 @@ fn work(node: &Node) -> Result<(), String> {
     let server = write::labels(&[("__name__", "m"), ("__replica__", "0"), ("cluster", "eu")]);
     write::write(node.at.write, Some("pair"), &[(server, vec![(now, 1.0)])])?;
     ask(node, "slow").ok();
+    let end_s = now / 1000;
+    let graph = [("start", end_s - 60), ("end", end_s), ("step", 1)];
+    let mut form = Vec::from(graph.map(|(name, seconds)| (name, seconds.to_string())));
+    form.push(("query", "m".to_owned()));
+    query::ask(node.at.http, "/api/v1/query_range", &form, &[(write::TENANT_HEADER, "a")])?;
     ask(node, "a").map(drop)
 }
 
