@@ -33,6 +33,8 @@ use crate::read::decode::samples::{SampleSpec, has_marker};
 
 /// This many distances show whether a series is regular.
 const CHECKED_DISTANCES: usize = 8;
+/// So many of them may be borders of terms. More would let uneven series pass by chance.
+const BORDERS_MAX: usize = 3;
 /// Servers whose last values are this close have got equally far.
 const SIMULTANEOUS_MS: i64 = 100;
 
@@ -278,10 +280,11 @@ impl<'s> Seen<'s> {
         long.map(move |(a, b)| Gap::between(a, b, interval_ms))
     }
 
-    /// Whether it comes at regular distances, apart from a failover and the change back.
+    /// Whether it comes at regular distances, apart from failovers.
     fn is_regular(&self, interval_ms: i64) -> bool {
         let distances = self.survey.copy.distances(&self.samples, CHECKED_DISTANCES);
-        distances.filter(|it| (it.ms - interval_ms).abs() > interval_ms / 20).count() <= 2
+        let odd = distances.filter(|it| (it.ms - interval_ms).abs() > interval_ms / 20);
+        odd.count() <= BORDERS_MAX
     }
 }
 

@@ -285,9 +285,9 @@ fn a_version_that_returns_after_many_minutes_is_not_taken_for_a_slow_series() {
 fn rates_are_exact_through_twenty_failovers_only_where_a_tenant_elects() {
     let mut seconds = vec![0];
     for failover in 0..20 {
-        // Every other one comes soon after the last.
-        let calm = std::iter::repeat_n(30, if failover % 2 == 0 { 9 } else { 4 });
-        for distance_s in calm.chain([5 + failover * 30 / 19]) {
+        // They come in threes, and both short and long distances border on each other.
+        let calm = std::iter::repeat_n(30, [9, 2, 2][failover as usize % 3]);
+        for distance_s in calm.chain([5 + failover * 7 % 20 * 35 / 19]) {
             seconds.push(seconds[seconds.len() - 1] + distance_s);
         }
     }
