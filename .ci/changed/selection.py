@@ -9,7 +9,9 @@ ROOT = HERE.parent.parent
 BLACK_BOX = "tests/tests/black_box/"
 MAP = tomllib.loads((HERE / "map.toml").read_text())
 ROWS: dict[str, list[str]] = {path: modules.split() for path, modules in MAP["paths"].items()}
-CRATES: list[str] = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
+MEMBERS: list[str] = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
+# A nested crate is tested through the one around it.
+CRATES = [member for member in MEMBERS if "/" not in member]
 
 
 def module_of(path: str) -> str:

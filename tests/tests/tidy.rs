@@ -21,8 +21,9 @@ mod reads;
 mod routes;
 
 /// Our crates with those of ours that each may depend on; the arrows of ARCHITECTURE.md.
-const ARROWS: [(&str, &[&str]); 11] = [
+const ARROWS: [(&str, &[&str]); 12] = [
     ("features", &[]),
+    ("cluster/no-histograms", &[]),
     ("proto", &[]),
     ("journal", &[]),
     ("cluster", &["proto", "journal"]),
