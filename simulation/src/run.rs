@@ -22,6 +22,7 @@ mod deleting;
 mod durable;
 pub mod exports;
 mod founding;
+mod graphing;
 mod healing;
 mod health;
 mod owners;

@@ -93,9 +93,12 @@ impl ChangeLog {
     /// The changes of a selection's tenants and times since a token. Without one there are none.
     pub fn since(&self, token: Option<u64>, selection: &Selection) -> Changed {
         let logs = &mut *self.0.lock();
-        let first_ms = token.and_then(|token| {
+        let first_ms = token.and_then(|mut token| {
             if token > logs.token {
                 return Some(i64::MIN);
+            }
+            if journal::planted!("cache-token-after-read") {
+                token += 1;
             }
             let tenants = selection.tenants_in(&logs.tenants).into_iter().map(|(_, all)| all);
             let each = tenants.chain([&logs.of_all]);

@@ -12,6 +12,7 @@ from report import Report
 # For each tenant. A light run has at least twice as many.
 COUNTS_PER_MINUTE_MIN = {
     "graph points": 200,
+    "refreshes": 0.5,
     "samples points": 250,
     "record points": 4,
     "record points of the cut": 1,

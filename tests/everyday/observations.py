@@ -80,7 +80,7 @@ class Restart:
 
 @dataclasses.dataclass(frozen=True)
 class Comparison:
-    # `present`, `absence`, `graph`, `samples`, `record` or `other record`.
+    # `present`, `absence`, `graph`, `refresh`, `samples`, `record` or `other record`.
     kind: str
     tenant: str
     time: float

@@ -65,6 +65,15 @@ def compare_graph(oracles: Oracles, query: str, start: float) -> None:
         save(Comparison("graph", tenant, now, query, response, [expected[it] for it in servers]))
 
 
+def compare_refresh(tenant: str, query: str, start: float) -> None:
+    """A moment counts as quiet if the results before and after the refresh are equal."""
+    form = {"query": query, "start": start - start % STEP_SECONDS, "step": STEP_SECONDS}
+    form["end"] = now = time.time()
+    before, response, after = (get(tenant, "query_range", nocache=it, **form) for it in (1, 0, 1))
+    if before == after and not after.get("warnings"):
+        save(Comparison("refresh", tenant, now, query, response, [after]))
+
+
 def query_now(kind: str, tenant: str, query: str) -> None:
     save(Comparison(kind, tenant, time.time(), query, get(tenant, "query", query=query)))
 
@@ -74,6 +83,7 @@ class Dashboard:
         self.start = time.time()
         self.oracles = oracles
         self.panels = enumerate(itertools.cycle(panels))
+        self.tenants = itertools.cycle(oracles)
         self.present = present
 
     def refresh(self) -> None:
@@ -83,6 +93,7 @@ class Dashboard:
         number, query = next(self.panels)
         start = time.time() - 240 if number % 7 else self.start
         compare_graph(self.oracles, query, start)
+        compare_refresh(next(self.tenants), query, self.start)
         for tenant, query in self.present:
             query_now("present", tenant, query)
 

@@ -45,6 +45,7 @@ def flawless() -> Observations:
     kinds = ["graph", "samples", "record"]
     comparisons = [Comparison(kind, it, 0, COUNT, many, [many]) for it in ORACLES for kind in kinds]
     comparisons += [Comparison("graph", it, 0, shop.VERSION_JOIN, body(1)) for it in ORACLES] * 6
+    comparisons += [Comparison("refresh", it, 0, "up", body(1), [body(1)]) for it in ORACLES] * 6
     notifications = [sent(tenant, "ShopAlways", 100) for tenant in ORACLES] * 6
     always = [alert(it, "ShopAlways", "firing", 0) for own in ORACLES.values() for it in own]
     return Observations(
@@ -77,6 +78,8 @@ class Judgment(unittest.TestCase):
             (None, "graph", "single", COUNT, body(2), [body(2)]),
             (None, "record", "pair", COUNT, body(1), [body(2)] * 2),
             ("wrong graph", "graph", "single", "up", body(1.01), [body(1)]),
+            ("stale graph", "refresh", "pair", "up", body(1.01), [body(1)]),
+            ("stale graph", "refresh", "pair", "up", NOTHING, [body(1)]),
             ("wrong sample", "samples", "pair", "app", NOTHING, [body(1)]),
             ("wrong recorded value", "record", "single", INCREASE, body(2990), [body(3000)]),
             ("wrong recorded value", "record", "single", INCREASE, NOTHING, [body(3000)]),

@@ -65,6 +65,9 @@ def tolerance_of(comparison: Comparison) -> float:
 def check(report: Report, comparison: Comparison) -> None:
     if not check_status(report, comparison):
         return
+    if comparison.kind == "refresh":
+        check_refresh(report, comparison)
+        return
     # A lone server that restarts misses stale markers, and then shows too many series itself.
     if comparison.query in shop.COUNTS and comparison.tenant in (*HA_TENANTS, "steady", *TWINS):
         check_count(report, comparison)
@@ -95,6 +98,22 @@ def check_status(report: Report, comparison: Comparison) -> bool:
     elif report.is_planned(comparison.time):
         report.fail("failed query" if error else "needless warning", comparison.time, text)
     return False
+
+
+def check_refresh(report: Report, comparison: Comparison) -> None:
+    """The result cache must give the result of `nocache=1`."""
+    if "data" not in comparison.expected[0]:
+        return
+    cached = series_of(comparison.response)
+    fresh = series_of(comparison.expected[0])
+    report.counts["refreshes", comparison.tenant] += 1
+    for key in cached.keys() | fresh.keys():
+        own = cached.get(key, {})
+        right = fresh.get(key, {})
+        for at in own.keys() | right.keys():
+            if not is_same(own.get(at), right.get(at)):
+                text = f"{comparison.query} {dict(key)} is {own.get(at)}, not {right.get(at)}"
+                report.fail("stale graph", at / 1000, f"{comparison.tenant}: {text}")
 
 
 def check_count(report: Report, comparison: Comparison) -> None:

@@ -111,6 +111,15 @@ impl Reply {
         }
         rows
     }
+
+    /// The same for one step of a matrix.
+    pub(crate) fn rows_at(&self, at_ms: i64) -> Vec<(Labels, f64)> {
+        let rows = self.series.iter().filter_map(|(labels, samples)| {
+            let (_, bits) = samples.iter().find(|(time_ms, _)| *time_ms == at_ms)?;
+            Some((labels.clone(), f64::from_bits(*bits)))
+        });
+        rows.collect()
+    }
 }
 
 /// The series that an answer shows with these labels.

@@ -67,7 +67,7 @@ fn bugs(ids: &[String]) -> Result<Vec<&'static Bug>, SimulationError> {
 const PROFILES: [(Profile, &[&str]); 9] = [
     // Few other runs write Raft's snapshots.
     (Profile::Race, &["G3", "G34", "G85"]),
-    (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72"]),
+    (Profile::Changes, &["M18", "M19", "G38", "G39", "G48", "G50", "G52", "G72", "G153", "G156"]),
     (Profile::Engine, &["G123", "G124", "G125", "G126", "G127"]),
     (Profile::Bucket, &["G40", "G41", "G42", "G43", "G44", "G45", "G46", "G47", "G73"]),
     (
@@ -82,8 +82,8 @@ const PROFILES: [(Profile, &[&str]); 9] = [
         &[
             "G87", "G88", "G89", "G98", "G99", "G100", "G101", "G102", "G103", "G104", "G105",
             "G106", "G107", "G108", "G109", "G110", "G111", "G112", "G113", "G114", "G115", "G116",
-            "G117", "G128", "G129", "G130", "G131", "G132", "G148", "G149", "G150", "G152", "G153",
-            "G154", "G155",
+            "G117", "G128", "G129", "G130", "G131", "G132", "G148", "G149", "G150", "G152", "G154",
+            "G155",
         ],
     ),
     (Profile::Zones, &["G90", "G91", "G92", "G93"]),

@@ -10,7 +10,7 @@ use proto::wire::{Field, take_field};
 use tokio::time::{Instant, sleep};
 use turmoil::Sim;
 
-use super::{SharedCell, SharedState, reading, refusals, resizing, routes};
+use super::{SharedCell, SharedState, graphing, reading, refusals, resizing, routes};
 use crate::arguments::Profile;
 use crate::client::{self, SendError};
 use crate::host::{HTTP_PORT, WRITE_PORT};
@@ -52,6 +52,9 @@ pub fn start(sim: &mut Sim<'static>, shared: &SharedCell, plan: &Rc<Plan>, seed:
         // In other runs, tenants stay on their first nodes for long enough to skip all others.
         if !seed.is_multiple_of(4) && plan.profile != Profile::LongHaul {
             tokio::task::spawn_local(resizing::resize(shared.clone(), Random::new(!seed)));
+        }
+        if plan.profile == Profile::Changes {
+            tokio::task::spawn_local(graphing::refresh_on(shared.clone(), Random::new(seed ^ 58)));
         }
         std::future::pending().await
     });

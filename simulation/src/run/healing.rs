@@ -6,7 +6,8 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::watching::Watch;
-use super::{Result, Run, exports, reading, routes};
+use super::{Result, Run, exports, graphing, reading, routes};
+use crate::arguments::Profile;
 use crate::history::{Answer, Question};
 use crate::violation::Violation;
 use crate::world::clock::as_ms;
@@ -85,18 +86,22 @@ impl Run {
         )?)
     }
 
-    /// Checks one node's exemplars, and compares its StoreAPI and remote read with PromQL.
+    /// Checks one node's exemplars and graphs, and compares its other readers with PromQL.
     fn check_other_readers(&mut self) -> Result<()> {
         let compared = Rc::new(RefCell::new(None));
         let host = (self.seed % self.fleet.hosts.len() as u64) as usize;
         let shared = self.shared.clone();
         let outcome = compared.clone();
+        let has_graphs = self.plan.profile == Profile::Changes;
         self.fleet.sim.client("reader", async move {
             reading::query_exemplars(host, &shared).await;
             let mut result = exports::compare(host, &shared).await;
             if result.is_err() {
                 // A slow replica may have been left out of one response.
                 result = exports::compare(host, &shared).await;
+            }
+            if has_graphs && result.is_ok() {
+                result = graphing::check_hit(host, &shared).await;
             }
             outcome.replace(Some(result));
             Ok(())

@@ -29,7 +29,7 @@ pub const TENANT_LABEL: &str = "tenant_id";
 /// Tells the servers of an HA pair apart.
 pub(super) const REPLICA_LABEL: &str = "replica";
 /// `--query.lookback-delta`.
-const LOOKBACK_MS: i64 = 5 * 60 * 1000;
+pub(super) const LOOKBACK_MS: i64 = 5 * 60 * 1000;
 /// Longest range of a query that is compared with the model, milliseconds.
 const RANGE_MS_MAX: i64 = 10 * 60 * 1000;
 /// Clients send no samples further in the future, milliseconds.
@@ -293,7 +293,12 @@ async fn get_with(
     post(host, shared, "/api/v1/query", form).await
 }
 
-async fn post(host: usize, shared: &SharedCell, path: &str, form: String) -> Option<Bytes> {
+pub(super) async fn post(
+    host: usize,
+    shared: &SharedCell,
+    path: &str,
+    form: String,
+) -> Option<Bytes> {
     let request = Request::post(path).header("content-type", "application/x-www-form-urlencoded");
     send(host, shared, request.body(Full::new(Bytes::from(form))).ok()?).await
 }

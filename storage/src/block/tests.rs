@@ -481,6 +481,27 @@ fn blocks_can_leave_a_full_disk() {
 }
 
 #[test]
+fn blocks_that_come_or_go_are_logged_as_changes() {
+    let (files, _, old) = written(sample_series(2));
+    let blocks = LocalBlocks::open(files.clone(), Path::new(DIR), options()).unwrap();
+    let new = write_block(files, Path::new(DIR), spec(2), sample_series(2)).unwrap().unwrap();
+    let mut token = None;
+    let mut changed_ms = || {
+        let changed = blocks.changes_since(token, &everything(vec![])).unwrap();
+        token = Some(changed.token);
+        changed.first_ms
+    };
+    changed_ms();
+    blocks.add(new.ulid).unwrap();
+    assert_eq!(changed_ms(), Some(new.min_time));
+    assert_eq!(changed_ms(), None);
+    blocks.delete(old.ulid).unwrap();
+    assert_eq!(changed_ms(), Some(old.min_time));
+    blocks.keep_since(new.max_time).unwrap();
+    assert_eq!(changed_ms(), Some(i64::MIN));
+}
+
+#[test]
 fn a_damaged_note_claims_nothing() {
     let (files, _, _) = written(sample_series(2));
     let open = || LocalBlocks::open(files.clone(), Path::new(DIR), options()).unwrap();

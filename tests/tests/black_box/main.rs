@@ -49,6 +49,7 @@ mod recover;
 mod released;
 mod remote_write;
 mod restart;
+mod result_cache;
 mod rules;
 mod s3;
 mod secrets;

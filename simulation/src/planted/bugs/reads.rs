@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 19] = [
+pub const BUGS: [Bug; 20] = [
     bug(
         "G94",
         "skip-too-many",
@@ -135,5 +135,12 @@ pub const BUGS: [Bug; 19] = [
         "the key of a cached result lacks the label policy",
         &["I58", "I37", "I41"],
         "a restricted user gets the graph of another one",
+    ),
+    bug(
+        "G156",
+        "cache-token-after-read",
+        "a token stands for a later moment than the read",
+        &["I58", "I37", "I41"],
+        "a graph lacks the samples that arrived just after it was read",
     ),
 ];

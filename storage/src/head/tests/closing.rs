@@ -27,6 +27,17 @@ fn a_part_that_is_open_in_a_partition_without_samples_is_open() {
 }
 
 #[test]
+fn a_dropped_part_is_logged_as_a_change() {
+    let head = half_closed(&MemoryFiles::default());
+    head.close_part(FIRST).unwrap();
+    commit(&head);
+    let selection = crate::Selection { start_ms: 1, end_ms: 1, ..Default::default() };
+    let token = head.changes().since(None, &selection).token;
+    head.drop_part(FIRST).unwrap();
+    assert_eq!(head.changes().since(Some(token), &selection).first_ms, Some(0));
+}
+
+#[test]
 fn no_number_is_used_again_after_a_crash_in_a_closing() {
     let files = MemoryFiles::default();
     let head = half_closed(&files);
