@@ -49,6 +49,7 @@ REFRESH_S = 15
 # The first ones fill the caches of all nodes.
 WARM_ROUNDS = 3
 ROUNDS = 16
+MISS_ROUNDS = 21
 
 
 @dataclass(frozen=True)
@@ -60,11 +61,11 @@ class Graphs:
     step_ms: int
     rate_interval: str
 
-    def calls(self, now_ms: int, has_cache: bool = True) -> list[Call]:
+    def calls(self, now_ms: int, has_cache: bool = True, comment: str = "") -> list[Call]:
         end_ms = now_ms // self.step_ms * self.step_ms
         times = {"start": (end_ms - self.length_ms) // 1000, "end": end_ms // 1000, "step": self.step_ms // 1000}
-        return [Call("query_range", {"query": panel.replace("$interval", self.rate_interval), **times}, has_cache)
-                for panel in PANELS]
+        queries = (panel.replace("$interval", self.rate_interval) + comment for panel in PANELS)
+        return [Call("query_range", {"query": query, **times}, has_cache) for query in queries]
 
 
 SHORT = (Graphs("an hour", HOUR_MS, 15_000, "1m"), Graphs("a day", DAY_MS, MINUTE_MS, "75s"),
@@ -133,6 +134,19 @@ def check(one: Installation, graphs: Graphs) -> None:
             sys.exit(f"{calls[0].url}: the cached result differs")
 
 
+def compare_misses(one: Installation, graphs: Graphs, table: Table) -> None:
+    """A new comment in each query makes the cache miss."""
+    def once(turn: int, has_cache: bool) -> float:
+        calls = graphs.calls(now_ms(), has_cache, f" # {turn}")
+        for call in calls:
+            call.connect(one.servers)
+        return refresh_ms(one, calls, turn)
+
+    rounds = [(once(turn, True), once(turn, False)) for turn in range(MISS_ROUNDS)]
+    missed, uncached = map(statistics.median, zip(*rounds))
+    table.row(f"CPU ms for a miss of {graphs.title}, {one.nodes} node(s)", missed, {"nocache=1": uncached})
+
+
 def measure(span: Span, all_graphs: tuple[Graphs, ...], directory: Path, programs: Programs, table: Table) -> None:
     # The data must reach up to the present.
     shutil.rmtree(directory)
@@ -173,6 +187,7 @@ def measure(span: Span, all_graphs: tuple[Graphs, ...], directory: Path, program
     for one in (one for one in installations if one.name == "granary"):
         for graphs in all_graphs:
             check(one, graphs)
+            compare_misses(one, graphs, table)
 
 
 def days(directory: Path, programs: Programs, table: Table) -> None:
