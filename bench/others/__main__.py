@@ -39,7 +39,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(
         prog="bench/against-others",
         epilog="GRANARY and MINIO name these programs. REALDATA_DIR has the values of the typical load. "
-               "PORT is the first of 200 ports.")
+               "PORT is the first of 300 ports.")
     parser.add_argument("directory", type=Path, help="for data and logs; later runs read the same data")
     for rival in NEEDED_BY:
         parser.add_argument(f"--{rival}", metavar="PROGRAM", default=rival, dest=rival)

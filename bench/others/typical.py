@@ -1,7 +1,7 @@
 """A typical installation: an HA pair writes to one node, and to three nodes in three zones.
 
 All installations run at once and take turns. Figures per sample count the samples of both servers,
-of which VictoriaMetrics keeps half.
+of which VictoriaMetrics keeps half, and so does granary where it stores the pair once.
 """
 
 import json
@@ -35,6 +35,8 @@ from .table import Table
 
 HOUR_MS = 60 * MINUTE_MS
 ONE_SERVER = "one server"
+STORED_ONCE = "stored once"
+ELECTION = {"accept_ha_samples": True, "ha_replica_label": "prometheus_replica"}
 BEFORE = "the other build"
 # In the sum, the buckets stand for any counters.
 SUM_OF_RATES = f"sum(rate({pair.HISTOGRAM}[{{}}]))"
@@ -113,14 +115,14 @@ def start(directory: Path, programs: Programs, span: Span, *flags: str) -> list[
         own.mkdir(exist_ok=True)
         return own
 
-    def granary(name: str, nodes: int, program: str) -> Installation:
+    def granary(name: str, nodes: int, program: str, *own_flags: str) -> Installation:
         own = own_directory(name, nodes)
         use_directory(own)
         numbers = [next(slots) for _ in range(nodes)]
         shared = cluster_flags(own, range(numbers[0], numbers[-1] + 1)) if nodes > 1 else ()
         return Installation(name, nodes, own, [
-            Node(own, number, *flags, *shared, "--objstore.shared-directory", f"--node.zone=zone-{number}",
-                 program=program) for number in numbers])
+            Node(own, number, *flags, *own_flags, *shared, "--objstore.shared-directory",
+                 f"--node.zone=zone-{number}", program=program) for number in numbers])
 
     relabeling = directory / "relabeling.yml"
     relabeling.write_text("- {action: labeldrop, regex: prometheus_replica}", encoding="utf-8")
@@ -132,6 +134,9 @@ def start(directory: Path, programs: Programs, span: Span, *flags: str) -> list[
         own = own_directory(VICTORIA, 3)
         servers = start_victoria_cluster(programs, own, 3, slots, dedup, relabel)
         found.append(Installation(VICTORIA, 3, own, servers))
+    limits = directory / "limits.yml"
+    limits.write_text(json.dumps({"write": {"default": ELECTION}}), encoding="utf-8")
+    found += (granary(STORED_ONCE, nodes, GRANARY, f"--receive.limits-config-file={limits}") for nodes in (1, 3))
     if programs.before:
         found += (granary(BEFORE, nodes, programs.before) for nodes in (1, 3))
     for server in servers_of(found):
