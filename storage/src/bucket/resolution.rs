@@ -1,5 +1,6 @@
 //! Chooses between blocks that have the same samples in different resolutions.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 
 use ulid::Ulid;
@@ -23,17 +24,24 @@ pub(super) fn needed<'b>(
     let mut blocks: Vec<&ListedBlock> = blocks.collect();
     blocks.sort_by_key(|block| resolution_rank(block.resolution_ms, resolution_max_ms));
     let mut needed = BTreeSet::new();
-    let mut replaced: BTreeSet<Ulid> = BTreeSet::new();
+    let mut seen = 0;
     for equal in blocks.chunk_by(|a, b| a.resolution_ms == b.resolution_ms) {
+        let better = blocks[..seen].iter().filter(|block| !is_damaged(block.ulid));
+        // Most blocks have a better one with the same sources, which saves a set of all sources.
+        let twins: BTreeSet<&[Ulid]> = better.clone().map(|block| &block.sources[..]).collect();
+        let replaced: LazyCell<BTreeSet<Ulid>, _> = LazyCell::new(|| {
+            better.flat_map(|block| block.sources.iter().copied().chain(block.identity())).collect()
+        });
         let more = equal.iter().filter(|block| {
-            let sources = &block.sources;
+            let sources = &block.sources[..];
             let is_unproven = split.contains(&block.ulid)
                 && block.identity().is_none_or(|identity| !replaced.contains(&identity));
-            is_unproven || sources.is_empty() || sources.iter().any(|s| !replaced.contains(s))
+            let is_replaced =
+                twins.contains(sources) || sources.iter().all(|source| replaced.contains(source));
+            is_unproven || sources.is_empty() || !is_replaced
         });
         needed.extend(more.map(|block| block.ulid));
-        let whole = equal.iter().filter(|block| !is_damaged(block.ulid));
-        replaced.extend(whole.flat_map(|b| b.sources.iter().copied().chain(b.identity())));
+        seen += equal.len();
     }
     needed
 }

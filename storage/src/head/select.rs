@@ -243,7 +243,8 @@ impl Partition {
 
     /// The series of a selection lie far apart, and each line says where the next one is. So the
     /// processor waits for the first lines of all series at once, then for the second ones.
-    fn prefetch_series(&self, step: &[Candidate], labels_only: bool) {
+    fn prefetch_series(&self, step: &[Candidate], wanted: Wanted) {
+        let labels_only = matches!(wanted, Wanted::Time { labels_only: true, .. });
         for series in step {
             prefetch(self.hot.at(series.slot));
             prefetch(self.cold.at(series.slot));
@@ -261,6 +262,12 @@ impl Partition {
                 prefetch_whole(self.closed.at(cold.closed));
             }
         }
+        if let Wanted::Time { start_ms, labels_only: false, latest_only: false, .. } = wanted {
+            let newest = step.iter().filter_map(|series| self.closed_of(series.slot).next());
+            for line in newest.filter(|line| line.max_ms() >= start_ms) {
+                prefetch_all(self.view_of(line).data);
+            }
+        }
     }
 
     /// Copies the chunks of `step`, which are some of the candidates. The spilled ones are still to
@@ -275,7 +282,7 @@ impl Partition {
     ) -> Result<(GroupBuilder, ChunkReads), StorageError> {
         packer.check_freed(symbols);
         let labels_only = matches!(wanted, Wanted::Time { labels_only: true, .. });
-        self.prefetch_series(step, labels_only);
+        self.prefetch_series(step, wanted);
         let mut group = GroupBuilder::default();
         let mut reads = ChunkReads::default();
         let mut charged = 0;
