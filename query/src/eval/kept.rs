@@ -46,8 +46,9 @@ impl KeptSteps {
     /// The plan must be of the same query.
     pub fn reusable(&self, plan: &Plan, changed_ms: Option<i64>) -> usize {
         let Some(first) = self.position_of(plan.grid) else { return 0 };
-        // Only a step that is evaluated can show that an annotation still holds.
-        let wanted = plan.grid.count - usize::from(self.notes.has_texts());
+        // In another range, only a step that is evaluated can show that an annotation still holds.
+        let wanted =
+            plan.grid.count - usize::from(self.notes.has_texts() && plan.grid != self.grid);
         let count = wanted.min(self.grid.count - first);
         let Some(changed_ms) = changed_ms else { return count };
         let mut unchanged = 0;
@@ -72,12 +73,16 @@ impl KeptSteps {
         memory: Option<Arc<dyn Memory>>,
     ) -> Result<Option<QueryResult>, QueryError> {
         let Some(first) = self.position_of(plan.grid) else { return Ok(None) };
-        if !fresh.as_ref().map_or(!self.notes.has_texts(), |it| it.notes.repeat(&self.notes)) {
-            return Ok(None);
-        }
-        let (matrix, names) = copy(&self.matrix, &self.names, first..first + reused);
         let grid = Grid { count: reused, ..plan.grid };
-        let notes = self.notes.of_steps(grid.start_ms..=grid.end_ms());
+        let is_repeated = |it: &QueryResult| it.notes.repeat(&self.notes);
+        let notes = if grid == self.grid {
+            self.notes.clone()
+        } else if !self.notes.has_texts() || fresh.as_ref().is_some_and(is_repeated) {
+            self.notes.of_steps(grid.start_ms..=grid.end_ms())
+        } else {
+            return Ok(None);
+        };
+        let (matrix, names) = copy(&self.matrix, &self.names, first..first + reused);
         let mut stitch = Stitch::new(plan, memory);
         stitch.add(0, partial(ResultValue::Matrix { grid, matrix }, names, notes))?;
         if let Some(QueryResult { value, names, notes, .. }) = fresh {

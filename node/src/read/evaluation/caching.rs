@@ -8,7 +8,7 @@ mod tests;
 use std::sync::Arc;
 
 use query::pieces::{KeptSteps, Workspace};
-use query::{Plan, QueryError, QueryResult, Queryable};
+use query::{Grid, Plan, QueryError, QueryResult, Queryable};
 use storage::Selection;
 
 pub(crate) use self::store::ResultCache;
@@ -50,11 +50,12 @@ pub(super) async fn run<T: Send + 'static>(
     cache: &Arc<ResultCache>,
     plan: Plan,
     lookback_ms: i64,
+    now_ms: i64,
     space: &QuerySpace,
     mut finish: impl FnOnce(QueryResult) -> T + Send + 'static,
 ) -> Result<T, QueryError> {
     let steps = plan.grid().count;
-    let Some(key) = key_of(&plan, lookback_ms, space) else {
+    let Some(key) = key_of(&plan, lookback_ms, now_ms, space) else {
         cache.count(Miss::Uncacheable.name(), 0, steps);
         return distributed::run(plan, space, finish).await;
     };
@@ -162,7 +163,7 @@ impl Keeper {
 
 /// All that a step depends on, apart from its time, the samples and the cluster state. `None` if
 /// the query cannot be cached.
-fn key_of(plan: &Plan, lookback_ms: i64, space: &QuerySpace) -> Option<Key> {
+fn key_of(plan: &Plan, lookback_ms: i64, now_ms: i64, space: &QuerySpace) -> Option<Key> {
     let ReaderRequest {
         reader,
         scope,
@@ -199,9 +200,19 @@ fn key_of(plan: &Plan, lookback_ms: i64, space: &QuerySpace) -> Option<Key> {
     });
     let grid = plan.grid();
     let times_ms = [grid.step_ms, grid.start_ms.rem_euclid(grid.step_ms), lookback_ms];
-    let all = (plan.query(), times_ms, reader, names_of(scope), allowed, labels, resolution_max_ms);
+    let request = (reader, names_of(scope), allowed, labels, resolution_max_ms);
+    let all = (plan.query(), times_ms, range_class(grid, now_ms), request);
     let bytes = postcard::to_allocvec(&all).expect("a vector has room");
-    Some(Key { payer: scope.named().next().cloned(), bytes: bytes.into() })
+    let payer = scope.named().next().filter(|_| scope.named().count() == 1).cloned();
+    Some(Key { payer, bytes: bytes.into() })
+}
+
+/// The rough length and age of a range, which stay the same while a graph moves. Graphs of the last
+/// hour, of three hours and of yesterday can have the same step, and must not replace each other.
+fn range_class(grid: Grid, now_ms: i64) -> [Option<u32>; 2] {
+    let length_ms = grid.end_ms().saturating_sub(grid.start_ms);
+    let lengths_ago = now_ms.saturating_sub(grid.end_ms()) / length_ms.max(1);
+    [length_ms, lengths_ago].map(i64::checked_ilog2)
 }
 
 fn names_of(scope: &TenantScope) -> Option<Vec<&str>> {

@@ -168,8 +168,9 @@ impl RunningQuery<'_> {
         let Some(cache) = self.cache else {
             return self.read(distributed::run(plan, &space, finish)).await;
         };
-        self.read(Box::pin(caching::run(cache, plan, self.engine.lookback_ms, &space, finish)))
-            .await
+        let now_ms = self.parts.clock.now_ms();
+        let cached = caching::run(cache, plan, self.engine.lookback_ms, now_ms, &space, finish);
+        self.read(Box::pin(cached)).await
     }
 
     /// A selector as matchers on stored labels. A series must match all matchers of one list.

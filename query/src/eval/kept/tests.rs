@@ -38,8 +38,9 @@ fn store_of(samples: &[(u8, i64, u8)]) -> MemoryStore {
     store
 }
 
-const QUERIES: [&str; 14] = [
+const QUERIES: [&str; 15] = [
     "x",
+    "rate(x[2m]) > bool 0",
     "timestamp(x)",
     "sum(count_over_time(x[3m]))",
     "resets(x[2m] offset 5m)",
@@ -60,7 +61,9 @@ proptest! {
     fn kept_steps_and_fresh_ones_together_equal_the_whole(
         early in vec((0..3u8, 0..2_000_000i64, 0..9u8), 0..60),
         late in vec((0..3u8, 0..2_400_000i64, 0..9u8), 0..3),
-        [first, count, moved, next_count] in [0..20i64, 1..40, -1..12, 1..40],
+        [first, count] in [0..20i64, 1..40],
+        moved in prop_oneof![Just(0), -1..12i64],
+        next_count in proptest::option::of(1..40i64),
     ) {
         let before = store_of(&early);
         let after = store_of(&[&early[..], &late].concat());
@@ -68,7 +71,7 @@ proptest! {
             let earlier = plan_of(query, first, count);
             prop_assert!(earlier.has_independent_steps());
             let kept = KeptSteps::of(&earlier, &evaluate(&earlier, &before), usize::MAX).unwrap();
-            let plan = plan_of(query, first + moved, next_count);
+            let plan = plan_of(query, first + moved, next_count.unwrap_or(count));
             let reused = kept.reusable(&plan, late.iter().map(|it| it.1).min());
             if reused == 0 {
                 continue;
@@ -101,6 +104,17 @@ fn a_step_is_reused_only_if_it_reads_nothing_that_has_changed() {
         assert_eq!(kept.reusable(&plan, Some(5 * STEP_MS)), expected, "{query}");
         assert_eq!(kept.reusable(&plan_of(query, -1, 10), None), 0);
     }
+}
+
+#[test]
+fn an_unchanged_range_keeps_an_info_that_its_last_step_does_not_raise() {
+    let store = store_of(&[(0, 0, 1), (0, STEP_MS, 2)]);
+    let plan = plan_of("rate(x[2m])", 0, 10);
+    let whole = evaluate(&plan, &store);
+    assert_eq!(whole.infos.len(), 1);
+    let kept = KeptSteps::of(&plan, &whole, usize::MAX).unwrap();
+    assert_eq!(kept.reusable(&plan, None), 10);
+    assert_eq!(text_of(&kept.join(&plan, 10, None, None).unwrap().unwrap()), text_of(&whole));
 }
 
 #[test]

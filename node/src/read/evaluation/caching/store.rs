@@ -22,7 +22,7 @@ const ENTRY_BYTES: usize = 1024;
 
 #[derive(Clone)]
 pub(super) struct Key {
-    /// The first tenant of the query, or `None` if it reads all.
+    /// The tenant of the query, or `None` if it may read several.
     pub payer: Payer,
     pub bytes: Arc<[u8]>,
 }

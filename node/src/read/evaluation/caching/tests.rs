@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use cluster::WallClock;
 use journal::Blocking;
 use proto::{Matcher, NodeId, TenantName};
 use query::QueryTimes;
 
 use super::*;
 use crate::config::QueryConfig;
-use crate::env::SystemClock;
 use crate::metrics::{Metrics, ResultLabels};
 use crate::read::context::{Admission, Notice, ReadView, RingReplicas, Sources, TimeRange, Views};
 use crate::read::evaluation::{Querier, QueryOptions, QueryParts};
@@ -29,6 +29,15 @@ struct Dashboard {
     query: &'static str,
     minutes: [i64; 2],
     change: fn(&mut QueryOptions),
+}
+
+#[derive(Debug)]
+struct AfterSamples;
+
+impl WallClock for AfterSamples {
+    fn now_ms(&self) -> i64 {
+        100 * MINUTE_MS
+    }
 }
 
 struct TwoRings(ReadView);
@@ -87,7 +96,7 @@ impl Dashboard {
     async fn load(&self, uses_cache: bool) -> String {
         let mut querier = Querier::new(QueryParts {
             sources: self.sources(),
-            clock: Arc::new(SystemClock),
+            clock: Arc::new(AfterSamples),
             blocking: Blocking::inline(),
             tenant_label: "tenant_id".to_owned(),
             tenant_header: String::new(),
@@ -137,8 +146,8 @@ fn only_job_x(options: &mut QueryOptions) {
     options.policy = Some(LabelPolicy::of([allowed]));
 }
 
-fn only_tenant_b(options: &mut QueryOptions) {
-    options.scope = TenantScope::Only([TenantName::new("b").unwrap()].into());
+fn scope_of(tenants: &[&str]) -> TenantScope {
+    TenantScope::Only(tenants.iter().map(|name| TenantName::new(name).unwrap()).collect())
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,7 +157,7 @@ async fn a_refresh_reuses_only_what_a_new_read_would_return() {
         (|_| {}, ("hit", 60)),
         (|it| it.minutes = [25, 84], ("hit", 55)),
         (|it| it.minutes = [19, 79], ("other_range", 0)),
-        (|it| it.minutes = [80, 90], ("other_range", 0)),
+        (|it| it.minutes = [80, 139], ("other_range", 0)),
         (|it| it.write(1, "a", 70), ("hit", 50)),
         (|it| [2, 3].into_iter().for_each(|node| it.write(node, "a", 70)), ("hit", 50)),
         (|it| it.write(1, "a", 80), ("hit", 60)),
@@ -166,7 +175,7 @@ async fn a_refresh_reuses_only_what_a_new_read_would_return() {
             ("warning", 0),
         ),
         (|it| it.change = only_job_x, ("absent", 0)),
-        (|it| it.change = only_tenant_b, ("absent", 0)),
+        (|it| it.change = |options| options.scope = scope_of(&["b"]), ("absent", 0)),
         (|it| it.change = |options| options.lookback /= 2, ("absent", 0)),
         (|it| it.query = "sum(m @ end())", ("uncacheable", 0)),
     ];
@@ -176,6 +185,34 @@ async fn a_refresh_reuses_only_what_a_new_read_would_return() {
         event(&mut dashboard);
         assert_eq!(dashboard.refresh().await, expected, "row {row}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn graphs_of_another_length_or_age_do_not_replace_each_other() {
+    let mut dashboard = Dashboard::new();
+    for result in ["absent", "hit"] {
+        for minutes in [[40, 100], [70, 100], [0, 30]] {
+            dashboard.minutes = minutes;
+            assert_eq!(dashboard.refresh().await.0, result, "{minutes:?}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_flood_over_several_tenants_leaves_each_of_them_its_share() {
+    let mut dashboard = Dashboard::new();
+    dashboard.cache = ResultCache::new(40_000, dashboard.metrics.clone()).unwrap();
+    dashboard.change = |options| options.scope = scope_of(&["a"]);
+    dashboard.refresh().await;
+    let own = std::mem::replace(&mut dashboard.change, |it| it.scope = scope_of(&["a", "b"]));
+    let query = dashboard.query;
+    for number in 0..40 {
+        dashboard.query = format!("{query} + {number}").leak();
+        dashboard.load(true).await;
+    }
+    dashboard.change = own;
+    dashboard.query = query;
+    assert_eq!(dashboard.refresh().await, ("hit", 60));
 }
 
 #[tokio::test(start_paused = true)]
