@@ -280,7 +280,7 @@ fn is_only_marker(request: &Request, series: usize) -> bool {
     matches!(request.samples_of(series).1, [value] if is_stale(*value))
 }
 
-fn target_of(request: &Request, series: usize) -> String {
+pub(super) fn target_of(request: &Request, series: usize) -> String {
     let labels = request.canonical_labels(series);
     let [job, instance] = ["job", "instance"]
         .map(|name| shown(labels.as_ref().and_then(|it| it.get(name)).unwrap_or("").as_bytes()));

@@ -1,5 +1,7 @@
 //! Decides what becomes of the samples of an HA pair. Pure.
 
+use std::collections::BTreeMap;
+
 use cluster::Servers;
 use cluster::state::{Pair, PairTerm, STANDBY_KEPT_MS};
 use journal::planted;
@@ -93,14 +95,21 @@ impl Floor {
     /// For a series that the last server has never had, although it has scraped up to `until_ms`.
     /// Older samples of it would overlap the version that this server has seen in their place.
     /// The last samples of `others` show whether a part of the last server's queue was behind.
-    pub fn of_new_series<'l>(until_ms: i64, others: impl Iterator<Item = &'l LastSample>) -> Floor {
-        let known = others.filter_map(|last| {
-            let interval_ms = last.interval_ms?;
+    /// Those of its own target count if there are any, because other targets may be slower.
+    pub fn of_new_series<T: Ord>(
+        until_ms: i64,
+        others: impl Iterator<Item = (T, LastSample)>,
+    ) -> impl Fn(&T) -> Floor {
+        let mut of_targets = BTreeMap::new();
+        for (target, last) in others {
+            let Some(interval_ms) = last.interval_ms else { continue };
             let due_ms = if last.is_marker { until_ms } else { last.time_ms + interval_ms };
-            Some(due_ms.min(until_ms) - interval_ms * 3 / 2)
-        });
-        let from_ms = known.min().unwrap_or(i64::MIN);
-        Floor { values_ms: from_ms, markers_ms: from_ms, end_ms: from_ms }
+            let from_ms = of_targets.entry(target).or_insert(i64::MAX);
+            *from_ms = (due_ms.min(until_ms) - interval_ms * 3 / 2).min(*from_ms);
+        }
+        let of_all = of_targets.values().copied().min().unwrap_or(i64::MIN);
+        // Another request may give the series an earlier floor, so it takes every marker.
+        move |target| Floor { values_ms: *of_targets.get(target).unwrap_or(&of_all), ..Floor::NONE }
     }
 
     pub fn after(last: LastSample) -> Floor {

@@ -1,8 +1,12 @@
 //! Reads a server's samples from a body once more, and stores them.
 
+use std::cell::LazyCell;
+use std::collections::BTreeMap;
+
 use proto::{KeyedMap, SeriesId, TenantName};
 use tokio::time::Instant;
 
+use super::checking::target_of;
 use super::filter::{Release, SERVERS_MAX};
 use super::plan::{Floor, Route};
 use super::{Kept, PairFilter, Protocol, Server};
@@ -59,14 +63,19 @@ impl Ingester {
             seen.interval_ms = intervals_ms.min().unwrap_or(0);
             seen.interval_at_ms = until_ms;
         });
-        let of_new = Floor::of_new_series(until_ms, lasts.iter().flatten());
+        let others = lasts.iter().enumerate();
+        let others = others.filter_map(|(at, last)| Some((target_of(&request, at), (*last)?)));
+        let of_new = LazyCell::new(|| Floor::of_new_series(until_ms, others));
         let mut floors = KeyedMap::default();
-        let mut new = Vec::new();
+        let mut new: BTreeMap<i64, Vec<SeriesId>> = BTreeMap::new();
         let mut ended = Vec::new();
-        for (at, (id, last)) in request.ids.iter().zip(lasts).enumerate() {
+        for (at, (id, last)) in request.ids.iter().zip(&lasts).enumerate() {
             let last = last.filter(|last| last.time_ms <= until_ms);
-            floors.insert(*id, last.map_or(of_new, Floor::after));
-            new.extend(last.is_none().then_some(*id));
+            let floor = last.map_or_else(|| of_new(&target_of(&request, at)), Floor::after);
+            floors.insert(*id, floor);
+            if last.is_none() && kept.times.from_ms < floor.values_ms {
+                new.entry(floor.values_ms).or_default().push(*id);
+            }
             ended.extend(last.filter(|it| it.is_marker).map(|it| (at, it.time_ms - 1)));
         }
         // Each standby may have added a marker.
@@ -83,10 +92,10 @@ impl Ingester {
                 break;
             }
         }
-        if !new.is_empty() && kept.times.from_ms < of_new.values_ms {
+        for (floor_ms, ids) in new {
             let mut early = kept.clone();
-            early.times.to_ms = early.times.to_ms.min(of_new.values_ms - 1);
-            self.release_some(server, &early, new).await?;
+            early.times.to_ms = early.times.to_ms.min(floor_ms - 1);
+            self.release_some(server, &early, ids).await?;
         }
         Ok(floors)
     }

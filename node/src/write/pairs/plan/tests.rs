@@ -52,12 +52,15 @@ fn a_series_goes_on_a_third_of_an_interval_after_its_last_sample() {
 
 #[test]
 fn a_series_is_new_only_as_far_as_the_last_server_has_delivered_the_others() {
-    for (lasts_s, expected_s) in [(&[95, 90][..], 70), (&[95, 50], 40)] {
-        let lasts =
-            Vec::from_iter(lasts_s.iter().map(|s| LastSample::new(s * 1_000, Some(20_000))));
-        assert_eq!(Floor::of_new_series(100_000, lasts.iter()).values_ms, expected_s * 1_000);
+    let others = [("quick", 95, 20), ("quick", 90, 20), ("behind", 95, 20), ("behind", 50, 20)];
+    let others = others.into_iter().chain([("slow", 70, 60)]).map(|(target, last_s, every_s)| {
+        (target, LastSample::new(last_s * 1_000, Some(every_s * 1_000)))
+    });
+    let of_new = Floor::of_new_series(100_000, others);
+    for (target, expected_s) in [("quick", 70), ("behind", 40), ("slow", 10), ("unknown", 10)] {
+        assert_eq!(of_new(&target), Floor { values_ms: expected_s * 1_000, ..Floor::NONE });
     }
-    assert_eq!(Floor::of_new_series(100_000, [].iter()), Floor::NONE);
+    assert_eq!(Floor::of_new_series(100_000, [].into_iter())(&"unknown"), Floor::NONE);
 }
 
 #[test]
