@@ -91,18 +91,22 @@ pub(crate) fn read_wanted<'c>(
 
 /// Levels out decreases that are only rounding errors. Returns `false` if there was no decrease.
 fn level(counter: &mut [f64]) -> bool {
-    // Skip the stale marker at the end of a series, which would fail the check below.
-    let numbers = counter.len() - usize::from(counter.last().is_some_and(|last| last.is_nan()));
-    // Unlike `all`, `fold` has no early exit, so the loop is vectorized.
-    if counter[..numbers].array_windows().fold(true, |all, [a, b]| all & (a <= b)) {
-        return false;
-    }
     let mut before = 0.0;
-    for value in counter.iter_mut().filter(|value| !value.is_nan()) {
-        *value = leveled(before, *value);
-        before = *value;
+    let mut has_decrease = false;
+    // A reset or a stale marker slows down only its own run of samples.
+    for run in counter.chunks_mut(64) {
+        // Unlike `all`, `fold` has no early exit, so the loop is vectorized.
+        if run.array_windows().fold(before <= run[0], |all, [a, b]| all & (a <= b)) {
+            before = run[run.len() - 1];
+            continue;
+        }
+        for value in run.iter_mut().filter(|value| !value.is_nan()) {
+            has_decrease |= *value < before;
+            *value = leveled(before, *value);
+            before = *value;
+        }
     }
-    true
+    has_decrease
 }
 
 pub(crate) fn has_marker(values: &[f64]) -> bool {

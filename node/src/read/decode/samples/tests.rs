@@ -126,6 +126,18 @@ fn a_counter_keeps_its_resets_but_does_not_fall_by_rounding() {
 }
 
 #[test]
+fn a_long_counter_is_leveled_at_any_position() {
+    for at in 2..200 {
+        let mut values = [100.0; 200];
+        values[at - 1] = f64::from_bits(STALE_NAN_BITS);
+        assert!(!level(&mut values), "{at}");
+        values[at..].fill(99.999_999_999_998_6);
+        assert!(level(&mut values), "{at}");
+        assert!(values[at..].iter().all(|value| *value == 100.0), "{at}");
+    }
+}
+
+#[test]
 fn an_ha_pair_shows_no_counter_reset_that_never_was() {
     // The second server's clock is 7 s ahead, so that its samples seem to be older values.
     let scraped: Vec<_> = (0..40).map(|n| (n * 15_000, (n * 15) as f64)).collect();
