@@ -203,8 +203,7 @@ fn key_of(plan: &Plan, lookback_ms: i64, now_ms: i64, space: &QuerySpace) -> Opt
     let request = (reader, names_of(scope), allowed, labels, resolution_max_ms);
     let all = (plan.query(), times_ms, range_class(grid, now_ms), request);
     let bytes = postcard::to_allocvec(&all).expect("a vector has room");
-    let payer = scope.named().next().filter(|_| scope.named().count() == 1).cloned();
-    Some(Key { payer, bytes: bytes.into() })
+    Some(Key { payer: scope.named().cloned().collect(), bytes: bytes.into() })
 }
 
 /// The rough length and age of a range, which stay the same while a graph moves. Graphs of the last

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use proto::TenantName;
 use query::pieces::KeptSteps;
 use tokio::time::Instant;
 
 use crate::metrics::{Metrics, ResultLabels};
 use crate::read::select::Tokens;
-use crate::tenants::fair_budget::Payer;
 
 /// An entry is dropped after this time without a query.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
@@ -20,9 +20,11 @@ const ENTRIES_MIN: usize = 8;
 /// What an entry takes in the maps and in small allocations.
 const ENTRY_BYTES: usize = 1024;
 
+/// The tenants that a query may read, or none if it reads all. Each such set has its own share.
+type Payer = Arc<[TenantName]>;
+
 #[derive(Clone)]
 pub(super) struct Key {
-    /// The tenant of the query, or `None` if it may read several.
     pub payer: Payer,
     pub bytes: Arc<[u8]>,
 }
@@ -157,12 +159,10 @@ impl<T> Shelf<T> {
 
 #[cfg(test)]
 mod tests {
-    use proto::TenantName;
-
     use super::*;
 
     fn key(tenant: &str, number: u8) -> Key {
-        Key { payer: TenantName::new(tenant).ok(), bytes: [number].into() }
+        Key { payer: [TenantName::new(tenant).unwrap()].into(), bytes: [number].into() }
     }
 
     #[test]

@@ -199,20 +199,24 @@ async fn graphs_of_another_length_or_age_do_not_replace_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_over_several_tenants_leaves_each_of_them_its_share() {
-    let mut dashboard = Dashboard::new();
-    dashboard.cache = ResultCache::new(40_000, dashboard.metrics.clone()).unwrap();
-    dashboard.change = |options| options.scope = scope_of(&["a"]);
-    dashboard.refresh().await;
-    let own = std::mem::replace(&mut dashboard.change, |it| it.scope = scope_of(&["a", "b"]));
-    let query = dashboard.query;
-    for number in 0..40 {
-        dashboard.query = format!("{query} + {number}").leak();
-        dashboard.load(true).await;
+async fn a_flood_over_several_tenants_leaves_other_users_their_share() {
+    let users: [fn(&mut QueryOptions); 2] =
+        [|it| it.scope = scope_of(&["a"]), |it| it.scope = scope_of(&["a", "c"])];
+    for user in users {
+        let mut dashboard = Dashboard::new();
+        dashboard.cache = ResultCache::new(40_000, dashboard.metrics.clone()).unwrap();
+        dashboard.change = user;
+        dashboard.refresh().await;
+        let query = dashboard.query;
+        dashboard.change = |it| it.scope = scope_of(&["a", "b"]);
+        for number in 0..40 {
+            dashboard.query = format!("{query} + {number}").leak();
+            dashboard.load(true).await;
+        }
+        dashboard.change = user;
+        dashboard.query = query;
+        assert_eq!(dashboard.refresh().await, ("hit", 60));
     }
-    dashboard.change = own;
-    dashboard.query = query;
-    assert_eq!(dashboard.refresh().await, ("hit", 60));
 }
 
 #[tokio::test(start_paused = true)]
