@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use http_body_util::Full;
 use hyper::Request;
 use tokio::time::sleep;
@@ -55,12 +54,21 @@ pub(super) async fn refresh_on(shared: SharedCell, mut random: Random) {
 
 /// Refreshes all panels of a node at rest, and checks that it has reused a step.
 pub(super) async fn check_hit(host: usize, shared: &SharedCell) -> Result<(), Violation> {
-    for panel in PANELS.iter().chain(&PANELS) {
-        load(host, panel, shared).await;
+    let mut metrics = Default::default();
+    // Cuts and merges go on at rest, and one of them can make a whole graph miss.
+    for _ in 0..5 {
+        for panel in PANELS.iter().chain(&PANELS) {
+            load(host, panel, shared).await;
+        }
+        let request = Request::get("/metrics").body(Full::default()).expect("a valid request");
+        metrics = reading::send(host, shared, request).await.unwrap_or_default();
+        if refreshing::has_hit(&metrics) {
+            return Ok(());
+        }
     }
-    let request = Request::get("/metrics").body(Full::new(Bytes::new())).expect("a valid request");
-    let metrics = reading::send(host, shared, request).await.unwrap_or_default();
-    refreshing::has_hit(&metrics).then_some(()).ok_or_else(refreshing::no_hit)
+    let metrics = String::from_utf8_lossy(&metrics);
+    let misses = metrics.lines().filter(|it| it.starts_with("granary_result_cache_queries_total"));
+    Err(Violation::new("I58", format!("no query has reused a step: {:?}", Vec::from_iter(misses))))
 }
 
 /// Each step must be a right response to an instant query that is sent now.
