@@ -50,7 +50,7 @@ REFRESH_S = 15
 # The first ones fill the caches of all nodes.
 WARM_ROUNDS = 3
 ROUNDS = 16
-MISS_ROUNDS = 21
+MISS_ROUNDS = 24
 
 
 @dataclass(frozen=True)
@@ -143,8 +143,10 @@ def compare_misses(one: Installation, graphs: Graphs, table: Table) -> None:
             call.connect(one.servers)
         return refresh_ms(one, calls, turn)
 
-    rounds = [(once(turn, True), once(turn, False)) for turn in range(MISS_ROUNDS)]
-    missed, uncached = map(statistics.median, zip(*rounds))
+    # Either goes first in turn, because the second finds the processor's caches warm.
+    orders = ((True, False), (False, True))
+    rounds = [{has_cache: once(turn, has_cache) for has_cache in orders[turn % 2]} for turn in range(MISS_ROUNDS)]
+    missed, uncached = (statistics.median(it[has_cache] for it in rounds) for has_cache in orders[0])
     table.row(f"CPU ms for a miss of {graphs.title}, {one.nodes} node(s)", missed, {"nocache=1": uncached})
 
 
