@@ -1,6 +1,6 @@
 //! Makes the allocator return freed memory at once while the process is near `--memory.limit`.
 //!
-//! jemalloc keeps freed pages for ten seconds, each for the threads of one arena. Budgets count
+//! jemalloc keeps freed pages for a second, each for the threads of one arena. Budgets count
 //! them as free, so a burst of queries on many threads could take several times its budget. To
 //! return them at once at all times would cost writes and queries their page faults.
 
