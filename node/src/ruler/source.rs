@@ -31,6 +31,7 @@ use crate::tenants::label_policy::LabelPolicy;
 use crate::tenants::query_limits::TenantSlots;
 use crate::tenants::source_tenants::SourceTenants;
 
+mod failed_scrapes;
 mod recalling;
 mod waiting;
 
@@ -448,7 +449,7 @@ impl Source for TenantSource<'_> {
         expr: &str,
         time_ms: i64,
     ) -> Result<(Answer, Vec<i64>), String> {
-        let (mut answer, Punctuality { late, is_partial, .. }) =
+        let (mut answer, Punctuality { late, interruptions, is_partial, .. }) =
             self.wait_for(expr, time_ms).await?;
         let mut lags_ms = Vec::new();
         if let Some(mut late) = late {
@@ -458,7 +459,9 @@ impl Source for TenantSource<'_> {
             let mut met = self.met.lock();
             met.late = met.late.take().into_iter().chain([late]).max_by_key(|late| late.lag_ms);
         }
-        if let Some(late) = Box::pin(self.late_behind_results(&answer, time_ms)).await {
+        let behind = Box::pin(self.late_behind_results(&answer, time_ms)).await;
+        let failed = Box::pin(self.failed_inputs(interruptions, time_ms)).await;
+        for late in behind.into_iter().chain(failed) {
             let missing =
                 answer.missing.get_or_insert(Missing { lag_ms: None, series: Vec::new() });
             missing.lag_ms = missing.lag_ms.max(Some(late.lag_ms));

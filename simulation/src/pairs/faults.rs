@@ -25,6 +25,8 @@ pub enum Fault {
     /// The elected server is down for less time than the promise asks for.
     RestartElected,
     CutOffBriefly,
+    /// The elected server fails one scrape of one job.
+    FailScrape,
     /// All servers are cut off, and their backlogs race.
     Race,
     SettingOff,
@@ -40,12 +42,13 @@ pub enum Fault {
 }
 
 /// Each fault with its weight, and its shortest and longest time in seconds.
-pub const FAULTS: [(u64, (Fault, i64, i64)); 14] = [
+pub const FAULTS: [(u64, (Fault, i64, i64)); 15] = [
     (3, (Fault::KillElected, SILENCE_S, 60)),
     (1, (Fault::CutOffElected, SILENCE_S, 100)),
     (2, (Fault::ReturnInSwitch, SILENCE_S, 60)),
     (2, (Fault::RestartElected, 2, SILENCE_S)),
     (1, (Fault::CutOffBriefly, 5, SILENCE_S)),
+    (2, (Fault::FailScrape, SCRAPE_MS / 1000, SCRAPE_MS / 1000 + 1)),
     (2, (Fault::Race, 30, 120)),
     (2, (Fault::SettingOff, 5, 90)),
     (1, (Fault::RollingRestart, 1, 8)),
@@ -60,7 +63,8 @@ pub const FAULTS: [(u64, (Fault, i64, i64)); 14] = [
 impl Fault {
     /// Whether twins are stored once and rules are on time all the same.
     fn is_calm(self) -> bool {
-        matches!(self, Fault::KillElected | Fault::CutOffElected | Fault::ReturnInSwitch)
+        use Fault::{CutOffElected, FailScrape, KillElected, ReturnInSwitch};
+        matches!(self, KillElected | CutOffElected | ReturnInSwitch | FailScrape)
     }
 }
 
@@ -85,6 +89,7 @@ impl Run {
     /// The first fault must cause a switch.
     fn admits(&self, fault: Fault, number: usize) -> bool {
         match fault {
+            Fault::FailScrape => number > 0,
             _ if fault.is_calm() => true,
             _ if self.knobs.is_calm => false,
             Fault::KillElectedInRestart | Fault::KillLeaderInSwitch => true,
@@ -120,6 +125,7 @@ impl Run {
         match fault {
             Fault::KillElected | Fault::RestartElected => elected.set(State::Down),
             Fault::CutOffElected | Fault::CutOffBriefly => elected.set(State::CutOff),
+            Fault::FailScrape => elected.fail_next_scrape(),
             Fault::ReturnInSwitch => {
                 elected.set(State::CutOff);
                 self.await_closing(length_ms)?;

@@ -15,6 +15,8 @@ pub enum Kind {
     Twin,
     /// Only one server of the pair has its series.
     Shard,
+    /// Both servers have its target, but not the same scrapes of it: it is brief, slow or fails.
+    Uneven,
     /// It takes no part in an election.
     Outside,
 }

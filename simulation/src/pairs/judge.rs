@@ -8,7 +8,7 @@ use proto::{Labels, STALE_NAN_BITS};
 use super::faults::KEPT_MS;
 use super::history::{History, Kind, Probe, Sample};
 use super::reading::{DOUBLED_AGE_MS_MAX, GAP_MS_MAX, Query, STEP_MS, Stored};
-use super::script::{COUNTER, RATE, SCRAPE_MS, VERSIONS};
+use super::script::{BUSY, COUNTER, QUEUE, RATE, SCRAPE_MS, VERSIONS};
 use crate::Violation;
 
 type Result = std::result::Result<(), Violation>;
@@ -279,6 +279,7 @@ impl Judge<'_> {
             // Without a stale marker, a series is shown for five minutes.
             let reach_ms = if query == Query::VersionAge { 5 * RANGE_MS } else { RANGE_MS };
             if meets(&self.history.holes, time_ms - reach_ms - 2 * SCRAPE_MS..time_ms)
+                || query == Query::Queued && target != BUSY
                 || query == Query::RecordedRate && time_ms < FIRST_RATE_MS
                 || is_rule && meets(&self.history.delays, time_ms - SCRAPE_MS..time_ms)
             {
@@ -289,7 +290,11 @@ impl Judge<'_> {
                 && !is_right(query, value, self.is_doubled(target, time_ms))
             {
                 let invariant = if is_rule { "I56" } else { "I55" };
-                let metric = if query == Query::VersionAge { VERSIONS } else { COUNTER };
+                let metric = match query {
+                    Query::VersionAge => VERSIONS,
+                    Query::Queued => QUEUE,
+                    _ => COUNTER,
+                };
                 let all = self.history.samples.iter().filter(|it| {
                     it.series.get("instance") == Some(target) && it.series.metric_name() == metric
                 });
@@ -307,7 +312,7 @@ fn is_right(query: Query, value: Option<f64>, is_doubled: bool) -> bool {
     match query {
         // Their rules have the shorter limit, so the two late ones take their place.
         Query::Scraped | Query::Missed if is_doubled => true,
-        Query::Count | Query::Scraped | Query::ScrapedLate => value == Some(1.0),
+        Query::Count | Query::Scraped | Query::ScrapedLate | Query::Queued => value == Some(1.0),
         Query::Age | Query::RecordedAge => value.is_some_and(|age| age <= age_s_max),
         // Two samples are at least 5 s apart, and their values may be 200 ms late.
         Query::Rate | Query::RecordedRate => value.is_some_and(|it| (it / RATE - 1.0).abs() < 0.05),

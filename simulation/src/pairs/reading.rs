@@ -13,7 +13,7 @@ use http_body_util::Full;
 use hyper::Request;
 use proto::Labels;
 
-use super::script::{COUNTER, SCRAPE_MS, SHARDS, VERSIONS};
+use super::script::{COUNTER, QUEUE, SCRAPE_MS, SHARDS, VERSIONS};
 use super::{TENANT, WARM_MS};
 use crate::client;
 use crate::history::{Question, ShownExemplars};
@@ -47,6 +47,7 @@ pub fn rules() -> String {
   - {{alert: Missed, expr: '{age} > {age_max}'}}
   - {{alert: ScrapedLate, expr: 'age <= {doubled_max}'}}
   - {{alert: MissedLate, expr: '{age} > {doubled_max}'}}
+  - {{alert: Queued, expr: '{QUEUE} > 0'}}
 "
     )
 }
@@ -67,10 +68,12 @@ pub enum Query {
     /// The same two with the limit for a pair that is stored twice.
     ScrapedLate,
     MissedLate,
+    /// Only for the target whose scrapes can fail.
+    Queued,
 }
 
 impl Query {
-    pub const ALL: [Query; 10] = [
+    pub const ALL: [Query; 11] = [
         Query::Count,
         Query::Age,
         Query::Rate,
@@ -81,6 +84,7 @@ impl Query {
         Query::Missed,
         Query::ScrapedLate,
         Query::MissedLate,
+        Query::Queued,
     ];
 
     fn text(self) -> String {
@@ -97,6 +101,7 @@ impl Query {
             Query::Missed => "ALERTS{alertname='Missed'}".to_owned(),
             Query::ScrapedLate => "ALERTS{alertname='ScrapedLate', alertstate='firing'}".to_owned(),
             Query::MissedLate => "ALERTS{alertname='MissedLate'}".to_owned(),
+            Query::Queued => "ALERTS{alertname='Queued', alertstate='firing'}".to_owned(),
         }
     }
 }

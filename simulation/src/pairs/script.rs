@@ -17,6 +17,14 @@ pub const COUNTER: &str = "requests_total";
 pub const HISTOGRAM: &str = "latency";
 /// The metric whose series end.
 pub const VERSIONS: &str = "build_info";
+/// The target that also has the uneven series, and those outside the election.
+pub const BUSY: &str = "east-0";
+/// A gauge of a job whose scrapes can fail.
+pub const QUEUE: &str = "queue_length";
+/// A slow job takes part in one of so many scrapes.
+const SLOW_EVERY: i64 = 4;
+/// A brief version can precede another one for so long, so that not all servers see it.
+const BRIEF_MS: i64 = SCRAPE_MS / 2;
 /// A target restarts with another version so often. Its counter goes on.
 const VERSION_MS: i64 = 47_000;
 /// A counter rises by so much in a millisecond. The remainder names the server.
@@ -36,6 +44,7 @@ pub struct Script {
     /// Agents scrape within milliseconds of each other, and do not sort labels.
     are_agents: bool,
     has_shards: bool,
+    has_brief_versions: bool,
 }
 
 /// A target as one server sees it.
@@ -46,8 +55,13 @@ pub struct Target {
     pub next_ms: i64,
     /// When its versions change.
     phase_ms: i64,
-    /// That of the last scrape. A server that restarts writes no stale marker for it.
+    /// How long a brief version lasts.
+    brief_ms: i64,
+    /// That of the last scrape, negative if it is brief. A server that restarts writes no stale
+    /// marker for it.
     pub version: Option<i64>,
+    /// Whether the next scrape of [`QUEUE`] fails.
+    pub will_fail: bool,
 }
 
 pub struct Scraper {
@@ -64,6 +78,7 @@ impl Script {
             targets: random.pick([1, 2, 3]),
             are_agents: random.percent(50),
             has_shards: !limits_pairs && random.percent(40),
+            has_brief_versions: !limits_pairs && random.percent(40),
         }
     }
 
@@ -72,7 +87,9 @@ impl Script {
         let mut all = Vec::from_iter((0..self.twins).map(|number| self.scraper(number)));
         for pair in &PAIRS[..self.pairs] {
             for instance in 0..self.targets {
-                let target = Target::draw(random, Kind::Twin, pair, instance);
+                let brief_ms = if self.has_brief_versions && instance == 0 { BRIEF_MS } else { 0 };
+                let target =
+                    Target { brief_ms, ..Target::draw(random, Kind::Twin, pair, instance) };
                 for scraper in &mut all {
                     let offset_ms = random.between(0, if self.are_agents { 20 } else { SCRAPE_MS });
                     let instance = target.instance.clone();
@@ -101,7 +118,9 @@ impl Target {
             instance: format!("{pair}-{instance}"),
             next_ms: random.between(0, SCRAPE_MS),
             phase_ms: random.between(0, VERSION_MS),
+            brief_ms: 0,
             version: None,
+            will_fail: false,
         }
     }
 
@@ -114,7 +133,9 @@ impl Target {
         });
         let bits = bits_of(fine, false);
         // Twins have the same series, so all of them must see the first version too.
-        let version = (self.next_ms.max(began_ms + 2 * SCRAPE_MS) + self.phase_ms) / VERSION_MS;
+        let age_ms = self.next_ms.max(began_ms + 2 * SCRAPE_MS) + self.phase_ms;
+        let is_brief = age_ms % VERSION_MS < self.brief_ms;
+        let version = age_ms / VERSION_MS * if is_brief { -1 } else { 1 };
         let ended = self.version.replace(version).filter(|before| *before != version);
         let mut all = vec![
             self.sample(server, COUNTER, None, bits),
@@ -122,17 +143,46 @@ impl Target {
             self.sample(server, VERSIONS, Some(version), bits),
         ];
         all.extend(ended.map(|_| self.sample(server, VERSIONS, ended, STALE_NAN_BITS)));
-        if self.instance == "east-0" {
+        if self.instance == BUSY {
+            all.extend(self.other_jobs(server, bits));
             all.extend(self.outsiders(server, bits));
         }
         all
     }
 
     fn sample(&self, server: usize, metric: &str, version: Option<i64>, bits: u64) -> Sample {
+        let kind = if version.is_some_and(i64::is_negative) { Kind::Uneven } else { self.kind };
         let version = version.map(|version| version.to_string());
+        let label = version.as_deref().map(|version| ("version", version));
+        Sample { kind, ..self.sample_with(server, metric, label, bits) }
+    }
+
+    fn other_jobs(&mut self, server: usize, bits: u64) -> Vec<Sample> {
+        let has_failed = std::mem::take(&mut self.will_fail);
+        let mut all = vec![
+            ("queue", QUEUE, if has_failed { STALE_NAN_BITS } else { bits }),
+            ("queue", "up", f64::from(u8::from(!has_failed)).to_bits()),
+        ];
+        if self.next_ms / SCRAPE_MS % SLOW_EVERY == 0 {
+            all.push(("slow", "disk_bytes", bits));
+        }
+        let each = all.into_iter().map(|(job, metric, bits)| Sample {
+            kind: Kind::Uneven,
+            ..self.sample_with(server, metric, Some(("job", job)), bits)
+        });
+        each.collect()
+    }
+
+    fn sample_with(
+        &self,
+        server: usize,
+        metric: &str,
+        label: Option<(&str, &str)>,
+        bits: u64,
+    ) -> Sample {
         let mut pairs =
             vec![("__name__", metric), ("cluster", self.pair), ("instance", &self.instance)];
-        pairs.extend(version.as_deref().map(|version| ("version", version)));
+        pairs.extend(label);
         let series = labels_of(&pairs);
         let name = server.to_string();
         pairs.push((REPLICA_LABEL, &name));

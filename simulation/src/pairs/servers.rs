@@ -75,6 +75,10 @@ impl Server {
         }
     }
 
+    pub fn fail_next_scrape(&self) {
+        self.scraper.borrow_mut().targets.iter_mut().for_each(|it| it.will_fail = true);
+    }
+
     fn scrape(&self, history: &mut History, random: &mut Random) {
         let Scraper { number, targets, .. } = &mut *self.scraper.borrow_mut();
         for target in targets.iter_mut().filter(|target| target.next_ms <= now_ms()) {

@@ -15,8 +15,11 @@ use proto::{Labels, is_stale};
 use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::interruptions::Interruption;
+use self::interruptions::Interruptions;
 use self::senders::{SenderKeys, Senders};
 
+mod interruptions;
 mod senders;
 #[cfg(test)]
 mod tests;
@@ -87,6 +90,8 @@ pub(crate) struct Punctuality {
     pub outages: BTreeMap<u64, Range<i64>>,
     /// Alerts on these series keep their state.
     pub late: Option<Late>,
+    /// The series that may lack only a failed scrape.
+    pub interruptions: Vec<Interruption>,
     /// The number of recent values up to the query's time. It grows while a backlog arrives.
     pub values: usize,
     /// The latest time in the last minute at which a series lacks a sample but has later ones.
@@ -135,6 +140,7 @@ pub(crate) struct Evidence {
     /// The labels shared by the overdue series beyond [`NAMED_MAX`].
     unnamed: Option<BTreeMap<String, String>>,
     senders: Senders,
+    interruptions: Interruptions,
     returned: BTreeMap<u64, Option<i64>>,
     outages: BTreeMap<u64, Range<i64>>,
     is_partial: bool,
@@ -160,15 +166,19 @@ impl Evidence {
             return Ok(());
         }
         let names = selected.dictionary.lock();
-        each_series(plan, selected, rule.time_ms, |labels, columns, end_ms| {
+        each_series(plan, selected, rule.time_ms, |labels, columns, end_ms, range_ms| {
             self.add_series(labels, &names, columns, end_ms, rule);
+            if end_ms == rule.time_ms {
+                let pairs = labels.iter().map(|pair| names.pair(*pair));
+                self.interruptions.add(pairs, columns, end_ms, range_ms);
+            }
         })?;
         // Any series of a piece may matter for a later one.
         let first_due_ms = self.silent.iter().map(|series| series.due_ms).min();
         let Some(from_ms) = plan.is_piece().then_some(i64::MIN).or(first_due_ms) else {
             return Ok(());
         };
-        each_series(plan, selected, rule.time_ms, |labels, columns, _| {
+        each_series(plan, selected, rule.time_ms, |labels, columns, _, _| {
             if columns.timestamps.last() >= Some(&from_ms) {
                 let sender = SenderKeys::of(labels, &names, self.tenant_label.as_deref());
                 if plan.is_piece() {
@@ -251,6 +261,7 @@ impl Evidence {
         self.has_gap |= other.has_gap;
         self.ended_ms = self.ended_ms.max(other.ended_ms);
         self.senders.merge(other.senders);
+        self.interruptions.merge(other.interruptions);
         if let Some(labels) = &other.unnamed {
             keep_shared(&mut self.unnamed, labels.iter().map(|(name, value)| (&**name, &**value)));
         }
@@ -280,6 +291,7 @@ impl Evidence {
             metrics,
             mut silent,
             senders,
+            interruptions,
             returned,
             outages,
             is_partial,
@@ -298,6 +310,7 @@ impl Evidence {
             returned,
             outages,
             late,
+            interruptions: interruptions.into_vec(),
             values,
             gap_ms,
             has_gap,
@@ -330,12 +343,13 @@ fn outage_at(columns: &Columns, end_ms: i64) -> Option<Range<i64>> {
     (due_ms <= end_ms && next_ms - due_ms > 2 * interval_ms).then_some(due_ms..next_ms)
 }
 
-/// Calls `visit` with each series' labels, its samples around its selector's end, and that end.
+/// Calls `visit` with each series' labels, its samples around its selector's end, that end, and the
+/// selector's range.
 fn each_series<'s>(
     plan: &Plan,
     selected: &'s Selected,
     time_ms: i64,
-    mut visit: impl FnMut(&'s [PairId], &Columns, i64),
+    mut visit: impl FnMut(&'s [PairId], &Columns, i64, i64),
 ) -> Result<(), SourceError> {
     let mut columns = Columns::default();
     for (request, set) in plan.requests().iter().zip(&selected.sets) {
@@ -345,7 +359,7 @@ fn each_series<'s>(
         for (batch, index) in set.batches.iter().flat_map(|b| (0..b.len()).map(move |at| (b, at))) {
             columns.clear();
             batch.read(index, around.0, around.1, Aggregate::Average, &mut columns)?;
-            visit(batch.labels(index), &columns, end_ms);
+            visit(batch.labels(index), &columns, end_ms, request.range_ms);
         }
     }
     Ok(())

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use cluster::state::PairKey;
 use proto::TenantName;
 use rules::Answer;
 use tokio::time::sleep;
@@ -117,15 +118,18 @@ impl TenantSource<'_> {
     fn settles_ms(&self, due_ms: Option<i64>, now_ms: i64) -> i64 {
         let cluster = &self.ruler.cluster;
         let state = cluster.state();
-        let scope = self.sources.iter().flatten().map(|(scope, _)| scope).next();
-        let pairs = state.pairs().iter().filter(|(key, _)| match scope {
-            Some(scope) => TenantName::new(key.tenant()).is_ok_and(|tenant| scope.has(&tenant)),
-            None => key.tenant() == self.definition.tenant.as_str(),
-        });
+        let pairs = state.pairs().iter().filter(|(key, _)| self.reads_pair(key));
         let each = pairs.map(|(key, pair)| {
             switches::settles_ms(pair, &cluster.servers_of(key), due_ms, now_ms)
         });
         each.max().unwrap_or(0)
+    }
+
+    pub(super) fn reads_pair(&self, key: &PairKey) -> bool {
+        match &self.sources {
+            Ok(Some((scope, _))) => TenantName::new(key.tenant()).is_ok_and(|it| scope.has(&it)),
+            _ => key.tenant() == self.definition.tenant.as_str(),
+        }
     }
 
     fn note_missed(&self, found: &Punctuality, time_ms: i64, read_ms: i64) {

@@ -109,7 +109,10 @@ impl Floor {
         }
         let of_all = of_targets.values().copied().min().unwrap_or(i64::MIN);
         // Another request may give the series an earlier floor, so it takes every marker.
-        move |target| Floor { values_ms: *of_targets.get(target).unwrap_or(&of_all), ..Floor::NONE }
+        move |target| match planted!("new-series-ignore-their-target") {
+            true => Floor { values_ms: of_all, markers_ms: of_all, end_ms: of_all },
+            false => Floor { values_ms: *of_targets.get(target).unwrap_or(&of_all), ..Floor::NONE },
+        }
     }
 
     pub fn after(last: LastSample) -> Floor {

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 9] = [
+pub const BUGS: [Bug; 11] = [
     bug(
         "G139",
         "standby-never-takes-over",
@@ -65,5 +65,19 @@ pub const BUGS: [Bug; 9] = [
         "only a switch stores a standby's stale markers",
         &["I51"],
         "a series that ends while the elected server restarts has none",
+    ),
+    bug(
+        "G157",
+        "failed-scrape-ends-alerts",
+        "alerts take the stale markers of a failed scrape for the end of their series",
+        &["I56"],
+        "an alert resolves although the standby has scraped its target",
+    ),
+    bug(
+        "G158",
+        "new-series-ignore-their-target",
+        "the slowest target of a request decides from when its new series lose their label",
+        &["I55"],
+        "a brief series loses its label at a switch, and its stale marker keeps it",
     ),
 ];
