@@ -72,16 +72,22 @@ fn views(node: &Node, tenant: &str, until_ms: i64) -> BTreeMap<String, String> {
     paths.extend(["/federate?match[]=logins", "/api/v1/status/tsdb?limit=99"].map(str::to_owned));
     let mut views = BTreeMap::new();
     for path in paths {
-        let body = wait_for(&path, LIMIT, || {
-            let response = http::get(node.at.http, &format!("{path}&{tenant}"))?;
-            if response.is_success() { Ok(response.body) } else { Err(response.body) }
-        });
+        let body = complete(&path, || http::get(node.at.http, &format!("{path}&{tenant}")));
         views.insert(path, body);
     }
     let read = crate::readers::remote_read_of("logins");
-    let response = call(node, "POST", &format!("/api/v1/read?{tenant}"), &[], &read);
-    views.insert("remote read".to_owned(), response.body);
+    let path = format!("/api/v1/read?{tenant}");
+    let body = complete(&path, || Ok(call(node, "POST", &path, &[], &read)));
+    views.insert("remote read".to_owned(), body);
     views
+}
+
+/// A busy node refuses strict reads until it has listed the bucket again.
+fn complete(path: &str, ask: impl Fn() -> Result<Response, String>) -> String {
+    wait_for(path, LIMIT, || {
+        let response = ask()?;
+        if response.is_success() { Ok(response.body) } else { Err(response.body) }
+    })
 }
 
 fn showing(views: &BTreeMap<String, String>, text: &str) -> Vec<String> {
