@@ -44,7 +44,7 @@ pub struct MergedSeries {
     server_labels: Vec<ServerLabels>,
     /// Set if the rule for HA pairs needs them.
     groups: Option<pairs::Groups>,
-    newest_ms: OnceLock<i64>,
+    delivered_ms: OnceLock<i64>,
     /// The tenants that store an HA pair once.
     pub electing: BTreeSet<String>,
 }
@@ -102,12 +102,6 @@ impl MergedSeries {
             self.chunks(copy).map(move |chunk| chunk.overlaps(start_ms, end_ms))
         });
         each.max() == Some(false)
-    }
-
-    /// No sample of any series is later.
-    pub fn newest_ms(&self) -> i64 {
-        let chunks = (0..self.len()).flat_map(|index| self.all_chunks(index));
-        *self.newest_ms.get_or_init(|| chunks.map(|it| it.max_ms).max().unwrap_or(i64::MIN))
     }
 
     pub fn is_delta(&self, index: usize) -> bool {

@@ -121,7 +121,7 @@ impl SeriesBatch for MergedBatch {
         let wanted = self.begin_read(start_ms, end_ms, aggregate);
         let index = self.series.start + index;
         let merged = &self.of.merged;
-        let delivered_ms = merged.is_of_pair(index).then(|| merged.newest_ms());
+        let delivered_ms = merged.is_of_pair(index).then(|| merged.delivered_ms());
         let joining = Joining { delivered_ms, ..Joining::default() };
         merged.read_for(index, &wanted, self.of.reading, joining, columns)?;
         Ok(())

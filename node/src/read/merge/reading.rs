@@ -2,12 +2,14 @@
 
 use std::ops::Range;
 
+use proto::is_stale;
 use query::queryable::{Ranges, Substitute};
 use query::{Aggregate, Columns};
+use storage::ChunkView;
 
 use super::pairs::GroupOf;
 use super::{MergedSeries, in_order};
-use crate::read::context::ReadError;
+use crate::read::context::{ReadError, TimeRange};
 use crate::read::decode::downsampled::ReadPurpose;
 use crate::read::decode::ha_pairs::instants::read_instants;
 use crate::read::decode::ha_pairs::joined::{Joining, read_joined};
@@ -131,6 +133,26 @@ impl MergedSeries {
         }
         all.retain(|it| !it.steps.is_empty());
         Ok(all)
+    }
+
+    /// How far the senders have got. If each series ends with a stale marker, none of them is late.
+    pub fn delivered_ms(&self) -> i64 {
+        *self.delivered_ms.get_or_init(|| {
+            let last_of = |index| self.all_chunks(index).max_by_key(|chunk| chunk.max_ms);
+            let lasts = (0..self.len()).filter_map(last_of);
+            let is_marked = |chunk: ChunkView<'_>| {
+                let times = TimeRange { start_ms: chunk.max_ms, end_ms: chunk.max_ms };
+                let wanted =
+                    SampleSpec { times, aggregate: Aggregate::Average, resolution_max_ms: 0 };
+                let mut last = Columns::default();
+                // The read of that series reports a damaged chunk.
+                read_wanted([chunk].into_iter(), &wanted, &self.slot, &mut last).is_ok()
+                    && last.values.last().is_some_and(|value| is_stale(*value))
+            };
+            let newest_ms = lasts.clone().map(|chunk| chunk.max_ms).max().unwrap_or(i64::MIN);
+            let are_raw = (0..self.len()).all(|index| self.is_raw(index));
+            if are_raw && lasts.clone().all(is_marked) { i64::MAX } else { newest_ms }
+        })
     }
 
     /// Whether the samples or the stale markers of a series may differ from the stored ones.

@@ -122,7 +122,9 @@ pub(super) fn is_replaced(
     let now_ms = step.now_ms;
     let is_missed = ranking.servers.iter().any(|it| it.scraped_between(now_ms - 1, now_ms))
         && !seen.iter().any(|it| it.has_value() && it.last_ms() == now_ms);
-    let may_end = is_missed || ranking.servers.iter().all(|it| it.standing == Standing::Down);
+    let is_marked = seen.iter().any(|it| !it.has_value() && it.last_ms() == now_ms);
+    let are_down = ranking.servers.iter().all(|it| it.standing == Standing::Down);
+    let may_end = is_missed || is_marked || are_down;
     Ok(!seen.iter().any(Seen::has_value) || may_end && !ranking.shows(&seen))
 }
 

@@ -346,6 +346,24 @@ fn a_rule_does_not_wait_for_a_series_that_has_ended_while_the_first_server_is_cu
 }
 
 #[test]
+fn a_rule_does_not_wait_for_its_last_input_if_one_server_has_lost_its_stale_marker() {
+    let node = pair(&("1 ".repeat(11) + "!"), &"1 ".repeat(11));
+    assert_eq!([380_000, 410_000].map(|time_ms| node.overdue("info", time_ms)), [1, 0]);
+}
+
+#[test]
+fn an_old_fill_of_the_standby_does_not_outlast_the_stale_marker_of_the_elected_server() {
+    let mut stored = Stored::new();
+    add(&mut stored, "", 0, "1 1 1 1 - 1 1 1 1 1 !", "");
+    add(&mut stored, "b", 132, "1", "");
+    let node = PairNode::with(&stored, true);
+    let times = TimeRange { start_ms: 0, end_ms: 900_000 };
+    let (exported, _) = node.export("info", times, Aggregate::Average);
+    let last = exported.into_values().flatten().last().map(|it| (it.0, it.1.is_nan()));
+    assert_eq!((last, node.overdue("info", 340_000)), (Some((300_000, true)), 0));
+}
+
+#[test]
 fn a_rule_expects_no_backlog_of_a_series_that_the_leader_has_hidden() {
     let mut stored = Stored::new();
     add(&mut stored, "a", 0, &"1 ".repeat(12), "");
