@@ -177,7 +177,7 @@ impl Export<'_> {
                     sleep(RETRY_PAUSE).await;
                 }
                 Miss::Passing(why) | Miss::TooLarge(why) | Miss::Final(why) => {
-                    return Err(format!("at {}: {why}", date(piece.start_ms)));
+                    return Err(format!("in the samples from {} on: {why}", date(piece.start_ms)));
                 }
             }
         }

@@ -65,6 +65,8 @@ struct Kept {
     times: AcceptedTime,
     /// If so, they are kept only to notice when the servers are twins again.
     is_stored: bool,
+    /// Whether those that continue an earlier fill are stored.
+    is_continued: bool,
 }
 
 /// The requests of standbys that a node keeps.

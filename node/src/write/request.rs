@@ -375,6 +375,15 @@ impl Request {
         self.samples_of(series).0.last().copied().or(of_histogram)
     }
 
+    /// The series and the time of each float and each histogram.
+    pub(super) fn sample_times(&self) -> impl Iterator<Item = (usize, i64)> {
+        (0..self.series()).flat_map(move |series| {
+            let histograms = self.histograms.of_series(series);
+            let histograms = histograms.map(|at| self.histograms.timestamps()[at]);
+            self.samples_of(series).0.iter().copied().chain(histograms).map(move |ms| (series, ms))
+        })
+    }
+
     /// The numbers of floats and histograms so far.
     #[inline]
     pub(super) fn position(&self) -> [usize; 2] {

@@ -176,6 +176,42 @@ fn a_twin_is_discarded_and_a_shard_is_stored() {
 }
 
 #[test]
+fn a_gap_is_filled_from_a_request_with_many_samples_of_each_series() {
+    let site = Site::start(ClusterPlan::of(1), "");
+    let elected = Vec::from_iter((0..100).chain(200..400).step_by(10));
+    for (server, seconds) in [("a", elected.clone()), ("b", (3..300).step_by(10).collect())] {
+        let samples = Vec::from_iter(seconds.iter().map(|s| (site.start_ms + s * 1000, 1.0)));
+        let all = [(series_of("m", server, &[]), samples)];
+        wait_for("a write", LIMIT, || {
+            let response = write::write(site.node(0).at.write, Some(TENANT), &all)?;
+            response.is_success().then_some(()).ok_or(response.body)
+        });
+    }
+    let standby = Vec::from_iter((3..300).step_by(10));
+    site.wait_stored(&stored(&[("m", "", &elected), ("m", "b", &standby)]));
+}
+
+#[test]
+fn the_standby_goes_on_without_delay_with_series_that_the_elected_server_has_lost() {
+    let site = Site::start(ClusterPlan::of(1), "");
+    // They are too few for the servers to count as different.
+    let metrics = ["m1", "m2", "m3", "m4", "m5"];
+    site.scrape("lost", "a", 0..11);
+    metrics.iter().for_each(|metric| site.scrape(metric, "a", 0..121));
+    for second in (3..124).step_by(10) {
+        let all = metrics.iter().chain(&["lost"]).flat_map(|metric| {
+            (0..SERIES).map(|n| (series_of(metric, "b", &[("n", &n.to_string())]), 1.0))
+        });
+        site.write(second, &Vec::from_iter(all));
+    }
+    let elected = Vec::from_iter((0..121).step_by(10));
+    let mut expected = stored(&metrics.map(|metric| (metric, "", &elected[..])));
+    let filled = Vec::from_iter((33..124).step_by(10));
+    expected.extend(stored(&[("lost", "", &[0, 10]), ("lost", "b", &filled)]));
+    site.wait_stored(&expected);
+}
+
+#[test]
 fn no_server_is_elected_until_all_nodes_have_the_setting() {
     let mut site = Site::start(ClusterPlan::of(3).flag("--receive.replication-factor=2"), "");
     let late = site.cluster.folder().join("late.yml");

@@ -66,7 +66,7 @@ impl Ingester {
         for at in spread(requests.len(), CHECKED_REQUESTS, now_ms) {
             self.find_missing(server, requests[at], samples_max, findings, &mut check).await?;
         }
-        let was_careful = now_ms < findings.careful_until_ms;
+        let was_careful = findings.is_careful(now_ms);
         let mut missing = Vec::new();
         if (was_careful || check.tally.needs_care()) && requests.iter().any(|it| !it.is_stored) {
             check = Check::default();
@@ -79,7 +79,7 @@ impl Ingester {
             findings.careful_until_ms = now_ms + CAREFUL_MS;
         }
         for (kept, ids) in requests.iter().zip(missing) {
-            if now_ms < findings.careful_until_ms && !ids.is_empty() && !kept.is_stored {
+            if findings.is_careful(now_ms) && !ids.is_empty() && !kept.is_stored {
                 self.release_some(server, kept, ids).await?;
             }
         }
@@ -98,6 +98,36 @@ impl Ingester {
             self.report(server, |seen| seen.lacking = Some((now_ms, target)));
         }
         findings.has_failed = tally.has_failed();
+        Ok(())
+    }
+
+    /// A check comes a minute late, which rules cannot wait for. So while the servers differ, the
+    /// series that checks have stored go on at once, until the elected server has them again.
+    pub(super) async fn continue_filled(
+        &self,
+        server: &Server,
+        kept: &Kept,
+    ) -> Result<(), WriteError> {
+        let Some(labeled) = storable(self.read_labeled(server, kept).await)? else { return Ok(()) };
+        let all = (0..labeled.series()).filter_map(|at| Some((at, labeled.time_of(at)?)));
+        let all = Vec::from_iter(all);
+        let lasts = self.router.last_samples(&labeled, &all, Reading::Current).await?;
+        let filled = all.into_iter().zip(lasts).filter(|((_, ms), last)| !is_foreign(*ms, *last));
+        let filled = Vec::from_iter(filled.map(|(sample, _)| sample));
+        if filled.is_empty() {
+            return Ok(());
+        }
+        // The series keep their positions, unless a limit on labels refuses some of them.
+        let unlabeled = storable(self.read_unlabeled(server, kept).await)?;
+        let Some(request) = unlabeled.filter(|it| it.series() == labeled.series()) else {
+            return Ok(());
+        };
+        let lasts = self.router.last_samples(&request, &filled, Reading::Current).await?;
+        let lacking = filled.iter().zip(lasts).filter(|((_, ms), it)| !has_counterpart(*ms, *it));
+        let ids = Vec::from_iter(lacking.map(|((at, _), _)| request.ids[*at]));
+        if !ids.is_empty() {
+            self.release_some(server, kept, ids).await?;
+        }
         Ok(())
     }
 
@@ -166,8 +196,9 @@ impl Ingester {
         let Some(request) = storable(self.read_unlabeled(server, kept).await)? else {
             return Ok(Vec::new());
         };
-        let series = spread(request.series(), samples_max, kept.body.arrived_ms);
-        let mut asked = Vec::from_iter(series.filter_map(|at| Some((at, request.time_of(at)?))));
+        let all = Vec::from_iter(request.sample_times());
+        let mut asked =
+            Vec::from_iter(spread(all.len(), samples_max, kept.body.arrived_ms).map(|at| all[at]));
         let drawn = asked.len();
         // Chance would hardly draw a suspect again. They must not distort the tally.
         let suspects =
@@ -180,8 +211,9 @@ impl Ingester {
         for (number, ((series, time_ms), last)) in asked.into_iter().zip(lasts).enumerate() {
             let id = request.ids[series];
             // `endings` decides about the stale markers of the elected server's series.
-            let is_ending = is_only_marker(&request, series) && !is_foreign(time_ms, last);
-            let is_missing = !has_counterpart(time_ms, last) || abandoned.contains(&series);
+            let is_ending = is_marker(&request, series, time_ms) && !is_foreign(time_ms, last);
+            let is_missing =
+                !has_counterpart(time_ms, last) || abandoned.contains(&(series, time_ms));
             if number < drawn && !is_ending && is_missing {
                 check.tally.foreign += usize::from(is_foreign(time_ms, last));
                 missing.push(id);
@@ -196,7 +228,7 @@ impl Ingester {
         Ok(missing)
     }
 
-    /// The series that seem to have a counterpart only because this server was elected before.
+    /// The samples that seem to have a counterpart only because this server was elected before.
     async fn find_abandoned(
         &self,
         server: &Server,
@@ -204,19 +236,20 @@ impl Ingester {
         request: &Request,
         asked: &[(usize, i64)],
         lasts: &[Option<LastSample>],
-    ) -> Result<BTreeSet<usize>, WriteError> {
+    ) -> Result<BTreeSet<(usize, i64)>, WriteError> {
         let state = self.routing.cluster().state();
         let pair = state.pairs().get(&server.pair);
         let until_ms = pair.and_then(|it| own_until_ms(it, &server.name, kept.times.from_ms));
         let Some(until_ms) = until_ms else { return Ok(BTreeSet::new()) };
         let own = asked.iter().zip(lasts).filter_map(|(&(series, ms), last)| {
-            Some(((series, continued_by_ms(ms, (*last)?, until_ms)?), (*last)?.time_ms))
+            let continued = (series, continued_by_ms(ms, (*last)?, until_ms)?);
+            Some((continued, ((series, ms), (*last)?.time_ms)))
         });
-        let (own, own_ms): (Vec<_>, Vec<_>) = own.unzip();
-        let later = self.router.last_samples(request, &own, Reading::Current).await?;
-        let all = own.into_iter().zip(own_ms).zip(later);
+        let (continued, own): (Vec<_>, Vec<_>) = own.unzip();
+        let later = self.router.last_samples(request, &continued, Reading::Current).await?;
+        let all = own.into_iter().zip(later);
         let same = all.filter(|((_, own_ms), later)| later.is_some_and(|it| it.time_ms == *own_ms));
-        Ok(same.map(|(((series, _), _), _)| series).collect())
+        Ok(same.map(|((sample, _), _)| sample).collect())
     }
 
     fn note_failed_check(&self, server: &Server, kept: &Kept, tally: Tally, differs: bool) {
@@ -239,6 +272,11 @@ impl Ingester {
 }
 
 impl Findings {
+    /// Whether a recent check has found a difference.
+    pub(super) fn is_careful(&self, now_ms: i64) -> bool {
+        now_ms < self.careful_until_ms
+    }
+
     /// Notes the series that a check has missed, and returns the target of one that it has missed
     /// for long.
     fn lasting_among(
@@ -276,8 +314,9 @@ fn spread(length: usize, count_max: usize, seed: i64) -> impl Iterator<Item = us
     (0..count).map(move |number| (start + number * length / count) % length)
 }
 
-fn is_only_marker(request: &Request, series: usize) -> bool {
-    matches!(request.samples_of(series).1, [value] if is_stale(*value))
+fn is_marker(request: &Request, series: usize, time_ms: i64) -> bool {
+    let (times_ms, values) = request.samples_of(series);
+    times_ms.binary_search(&time_ms).is_ok_and(|at| is_stale(values[at]))
 }
 
 pub(super) fn target_of(request: &Request, series: usize) -> String {

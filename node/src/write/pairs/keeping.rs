@@ -92,7 +92,8 @@ impl Ingester {
             }
             self.store_due(server, queue, haste).await?;
             self.check_due(server, queue, haste).await?;
-            self.end_series(server, &mut queue.endings).await
+            self.end_series(server, &mut queue.endings).await?;
+            self.continue_fills(server, queue, haste).await
         };
         if let Err(error) = worked.await
             && self.metrics.take_log_turn("kept requests")
@@ -181,6 +182,26 @@ impl Ingester {
                 Ok(())
             }
         }
+    }
+
+    async fn continue_fills(
+        &self,
+        server: &Server,
+        queue: &mut Queue,
+        haste: Haste,
+    ) -> Result<(), WriteError> {
+        if haste != Haste::None || !queue.findings.is_careful(self.now_ms()) {
+            return Ok(());
+        }
+        for kept in queue.kept.iter_mut().filter(|it| !it.is_stored && !it.is_continued) {
+            // A switch must not wait for this.
+            if self.standing(server).is_closed {
+                break;
+            }
+            self.continue_filled(server, kept).await?;
+            kept.is_continued = true;
+        }
+        Ok(())
     }
 
     /// Discards the requests that the elected server has passed, after a check.

@@ -92,29 +92,6 @@ pub(super) struct Floor {
 impl Floor {
     pub const NONE: Floor = Floor { values_ms: i64::MIN, markers_ms: i64::MIN, end_ms: i64::MIN };
 
-    /// For a series that the last server has never had, although it has scraped up to `until_ms`.
-    /// Older samples of it would overlap the version that this server has seen in their place.
-    /// The last samples of `others` show whether a part of the last server's queue was behind.
-    /// Those of its own target count if there are any, because other targets may be slower.
-    pub fn of_new_series<T: Ord>(
-        until_ms: i64,
-        others: impl Iterator<Item = (T, LastSample)>,
-    ) -> impl Fn(&T) -> Floor {
-        let mut of_targets = BTreeMap::new();
-        for (target, last) in others {
-            let Some(interval_ms) = last.interval_ms else { continue };
-            let due_ms = if last.is_marker { until_ms } else { last.time_ms + interval_ms };
-            let from_ms = of_targets.entry(target).or_insert(i64::MAX);
-            *from_ms = (due_ms.min(until_ms) - interval_ms * 3 / 2).min(*from_ms);
-        }
-        let of_all = of_targets.values().copied().min().unwrap_or(i64::MIN);
-        // Another request may give the series an earlier floor, so it takes every marker.
-        move |target| match planted!("new-series-ignore-their-target") {
-            true => Floor { values_ms: of_all, markers_ms: of_all, end_ms: of_all },
-            false => Floor { values_ms: *of_targets.get(target).unwrap_or(&of_all), ..Floor::NONE },
-        }
-    }
-
     pub fn after(last: LastSample) -> Floor {
         let LastSample { time_ms, interval_ms, .. } = last;
         let mut margin_ms = interval_ms.map_or(MARGIN_MS_UNKNOWN, |ms| MARGIN_MS_MAX.min(ms / 3));
@@ -128,16 +105,76 @@ impl Floor {
     }
 
     /// For a series whose last sample is a stale marker. That may be a standby's and follow a gap,
-    /// or the last server may not have delivered the series that replaces it by `until_ms`.
-    /// Otherwise the end stays where that other series begins.
-    pub fn or_after_value(self, value: LastSample, until_ms: i64) -> Floor {
+    /// or the series that replaces it may have been in the last server's queue. Otherwise the end
+    /// stays where that other series begins, since an earlier one would leave a hole.
+    pub fn or_after_value(self, value: LastSample, delivered_ms: i64) -> Floor {
         let marker_ms = self.end_ms - 1;
-        let gap_ms = value.interval_ms.map(|ms| ms * 3 / 2);
-        if gap_ms.is_some_and(|ms| marker_ms - value.time_ms <= ms && until_ms - marker_ms > ms) {
+        if value.interval_ms.map(|ms| ms * 3 / 2).is_some_and(|gap_ms| {
+            marker_ms - value.time_ms <= gap_ms && delivered_ms - marker_ms > gap_ms.min(OVERDUE_MS)
+        }) {
             return self;
         }
         let values_ms = self.values_ms.min(Floor::after(value).values_ms);
         Floor { values_ms, markers_ms: self.markers_ms.min(values_ms), ..self }
+    }
+}
+
+/// How far the last server has delivered each target, as the last samples of its series show. A
+/// part of its queue may have been behind.
+pub(super) struct Delivery<T> {
+    of_targets: BTreeMap<T, Reach>,
+    /// For a target without such samples.
+    of_all: Reach,
+}
+
+#[derive(Clone, Copy)]
+struct Reach {
+    /// When the first sample that it has not delivered was due.
+    due_ms: i64,
+    /// The scrape before that one was later.
+    previous_ms: i64,
+}
+
+impl Reach {
+    fn and(self, other: Reach) -> Reach {
+        let previous_ms = self.previous_ms.min(other.previous_ms);
+        Reach { due_ms: self.due_ms.min(other.due_ms), previous_ms }
+    }
+}
+
+impl<T: Ord> Delivery<T> {
+    /// `until_ms` is the last server's newest sample.
+    pub fn of(until_ms: i64, lasts: impl Iterator<Item = (T, LastSample)>) -> Self {
+        let mut of_targets = BTreeMap::<T, Reach>::new();
+        for (target, last) in lasts {
+            let Some(interval_ms) = last.interval_ms else { continue };
+            let next_ms = if last.is_marker { until_ms } else { last.time_ms + interval_ms };
+            let due_ms = next_ms.min(until_ms);
+            let own = Reach { due_ms, previous_ms: due_ms - interval_ms * 3 / 2 };
+            of_targets.entry(target).and_modify(|it| *it = it.and(own)).or_insert(own);
+        }
+        let unknown = Reach { due_ms: until_ms, previous_ms: i64::MIN };
+        let of_all = of_targets.values().copied().reduce(Reach::and).unwrap_or(unknown);
+        Delivery { of_targets, of_all }
+    }
+
+    fn reach(&self, target: &T) -> Reach {
+        *self.of_targets.get(target).unwrap_or(&self.of_all)
+    }
+
+    pub fn until_ms(&self, target: &T) -> i64 {
+        self.reach(target).due_ms
+    }
+
+    /// For a series that the last server has never had. Older samples of it would overlap the
+    /// version that this server has seen in their place.
+    pub fn floor_of_new(&self, target: &T) -> Floor {
+        if planted!("new-series-ignore-their-target") {
+            let from_ms = self.of_all.previous_ms;
+            return Floor { values_ms: from_ms, markers_ms: from_ms, end_ms: from_ms };
+        }
+        // Another request may give the series an earlier floor, so it takes every marker.
+        Floor { values_ms: self.reach(target).previous_ms, ..Floor::NONE }
     }
 }
 
@@ -248,7 +285,7 @@ pub(super) struct Standing {
     /// The elected server's newest sample.
     pub elected_ms: i64,
     pub differs: bool,
-    is_closed: bool,
+    pub is_closed: bool,
     /// When the elected server's last request arrived.
     heard_ms: i64,
     /// When this node began to stop.

@@ -119,7 +119,7 @@ impl Ingester {
             if times.is_empty() {
                 continue;
             }
-            let own = Kept { body: body.clone(), times, is_stored: differs };
+            let own = Kept { body: body.clone(), times, is_stored: differs, is_continued: differs };
             if route == Route::Standby {
                 let is_kept = self.reserve_standby(body, bytes);
                 kept.extend(is_kept.then(|| own.clone()));

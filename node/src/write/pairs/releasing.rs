@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use super::checking::target_of;
 use super::filter::{Release, SERVERS_MAX};
-use super::plan::{Floor, Route};
+use super::plan::{Delivery, Floor, Route};
 use super::{Kept, PairFilter, Protocol, Server};
 use crate::tenants::limits::TenantLimits;
 use crate::write::builder::{Built, RequestBuilder};
@@ -65,13 +65,14 @@ impl Ingester {
         });
         let others = lasts.iter().enumerate();
         let others = others.filter_map(|(at, last)| Some((target_of(&request, at), (*last)?)));
-        let of_new = LazyCell::new(|| Floor::of_new_series(until_ms, others));
+        let delivery = LazyCell::new(|| Delivery::of(until_ms, others));
         let mut floors = KeyedMap::default();
         let mut new: BTreeMap<i64, Vec<SeriesId>> = BTreeMap::new();
         let mut ended = Vec::new();
         for (at, (id, last)) in request.ids.iter().zip(&lasts).enumerate() {
             let last = last.filter(|last| last.time_ms <= until_ms);
-            let floor = last.map_or_else(|| of_new(&target_of(&request, at)), Floor::after);
+            let of_new = || delivery.floor_of_new(&target_of(&request, at));
+            let floor = last.map_or_else(of_new, Floor::after);
             floors.insert(*id, floor);
             if last.is_none() && kept.times.from_ms < floor.values_ms {
                 new.entry(floor.values_ms).or_default().push(*id);
@@ -84,7 +85,10 @@ impl Ingester {
             for ((at, asked_ms), last) in std::mem::take(&mut ended).into_iter().zip(earlier) {
                 match (last.filter(|it| it.time_ms <= asked_ms), floors.get_mut(&request.ids[at])) {
                     (Some(last), _) if last.is_marker => ended.push((at, last.time_ms - 1)),
-                    (Some(value), Some(floor)) => *floor = floor.or_after_value(value, until_ms),
+                    (Some(value), Some(floor)) => {
+                        let delivered_ms = delivery.until_ms(&target_of(&request, at));
+                        *floor = floor.or_after_value(value, delivered_ms);
+                    }
                     _ => {}
                 }
             }

@@ -107,9 +107,9 @@ impl StandbyRow {
         let name = &self.name;
         if self.differs {
             return Some(format!(
-                "the standby {name:?} is no twin of {elected:?}, so both are stored: give both the \
-                 same targets and external labels or, if they are shards, different values of the \
-                 tenant's ha_cluster_label"
+                "the standby {name:?} is no twin of {elected:?}, so both are stored: check that \
+                 both reach the same targets and have the same external labels or, if they are \
+                 shards, give them different values of the tenant's ha_cluster_label"
             ));
         }
         let target = self.lacking_target.as_ref()?;

@@ -56,11 +56,15 @@ fn a_series_is_new_only_as_far_as_the_last_server_has_delivered_the_others() {
     let others = others.into_iter().chain([("slow", 70, 60)]).map(|(target, last_s, every_s)| {
         (target, LastSample::new(last_s * 1_000, Some(every_s * 1_000)))
     });
-    let of_new = Floor::of_new_series(100_000, others);
-    for (target, expected_s) in [("quick", 70), ("behind", 40), ("slow", 10), ("unknown", 10)] {
-        assert_eq!(of_new(&target), Floor { values_ms: expected_s * 1_000, ..Floor::NONE });
+    let delivery = Delivery::of(100_000, others);
+    for (target, floor_s, until_s) in
+        [("quick", 70, 100), ("behind", 40, 70), ("slow", 10, 100), ("unknown", 10, 70)]
+    {
+        let floor = Floor { values_ms: floor_s * 1_000, ..Floor::NONE };
+        assert_eq!(delivery.floor_of_new(&target), floor);
+        assert_eq!(delivery.until_ms(&target), until_s * 1_000);
     }
-    assert_eq!(Floor::of_new_series(100_000, [].into_iter())(&"unknown"), Floor::NONE);
+    assert_eq!(Delivery::of(100_000, [].into_iter()).floor_of_new(&"unknown"), Floor::NONE);
 }
 
 #[test]
@@ -74,8 +78,8 @@ fn a_successor_fills_the_gap_before_a_stale_marker() {
 fn a_successor_leaves_an_end_alone_that_the_last_server_has_delivered_in_full() {
     let marker = Floor::after(LastSample::new(120_000, Some(20_000)));
     let value = LastSample::new(100_000, Some(15_000));
-    assert_eq!(marker.or_after_value(value, 150_000), marker);
-    assert_eq!(marker.or_after_value(value, 135_000).markers_ms, 105_000);
+    assert_eq!(marker.or_after_value(value, 129_000), marker);
+    assert_eq!(marker.or_after_value(value, 127_000).markers_ms, 105_000);
 }
 
 #[test]
