@@ -85,6 +85,10 @@ impl Minio {
     /// Copies the blocks below a prefix into a folder, with curl.
     pub fn download_blocks(&self, prefix: &str, to: &Path) {
         for block in std::fs::read_dir(self.folder_of(prefix)).into_iter().flatten().flatten() {
+            // A block that is being uploaded could get its `meta.json` after its chunks were missed.
+            if !block.path().join("meta.json").exists() {
+                continue;
+            }
             let name = block.file_name().to_string_lossy().into_owned();
             for file in ["chunks/000001", "index", "deletion-mark.json", "meta.json"] {
                 if !block.path().join(file).exists() {
