@@ -10,6 +10,8 @@ use crate::read::sources::switches::{self, NEWS_MS};
 const DOWN_AFTER_MS: i64 = 20_000;
 /// When a server stops, the shards of its queue have got this far apart.
 const SPREAD_MS: i64 = 5_000;
+/// Two vmagents have the same scrape within this time, so the standby's may be the earlier one.
+const OFFSET_MS: i64 = 2_000;
 
 /// Reads that begin before the returned time may lack samples that a switch brings. `due_ms` is the
 /// latest time at which a read has lacked one.
@@ -23,12 +25,15 @@ pub(super) fn settles_ms(pair: &Pair, servers: &Servers, due_ms: Option<i64>, no
 /// Whether the elected server has stopped short of an overdue sample, and a standby goes on.
 fn is_ahead(servers: &Servers, elected: &str, due_ms: Option<i64>, now_ms: i64) -> bool {
     let elected_ms = servers.get(elected).map_or(0, |seen| seen.newest_ms);
-    due_ms.is_some_and(|due_ms| due_ms >= elected_ms - SPREAD_MS)
-        && servers.values().any(|seen| {
-            seen.newest_ms > elected_ms
-                && now_ms - seen.heard_ms < DOWN_AFTER_MS
-                && !seen.differs(now_ms)
-        })
+    let Some(due_ms) = due_ms.filter(|due_ms| *due_ms >= elected_ms - SPREAD_MS) else {
+        return false;
+    };
+    servers.iter().any(|(name, seen)| {
+        name != elected
+            && seen.newest_ms > elected_ms.min(due_ms - OFFSET_MS)
+            && now_ms - seen.heard_ms < DOWN_AFTER_MS
+            && !seen.differs(now_ms)
+    })
 }
 
 #[cfg(test)]
@@ -53,6 +58,8 @@ mod tests {
             (100, 110, None, 113, false),
             (111, 112, Some(103), 113, false),
             (100, 99, Some(103), 113, false),
+            (100, 99, Some(100), 113, true),
+            (100, 90, Some(100), 105, false),
             (100, 101, Some(103), 121, false),
         ] {
             let servers = Servers::from([("a".into(), seen(elected)), ("b".into(), seen(standby))]);
