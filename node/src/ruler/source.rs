@@ -449,7 +449,7 @@ impl Source for TenantSource<'_> {
         expr: &str,
         time_ms: i64,
     ) -> Result<(Answer, Vec<i64>), String> {
-        let (mut answer, Punctuality { late, interruptions, is_partial, .. }) =
+        let (mut answer, Punctuality { late, mut interruptions, is_partial, .. }) =
             self.wait_for(expr, time_ms).await?;
         let mut lags_ms = Vec::new();
         if let Some(mut late) = late {
@@ -459,9 +459,10 @@ impl Source for TenantSource<'_> {
             let mut met = self.met.lock();
             met.late = met.late.take().into_iter().chain([late]).max_by_key(|late| late.lag_ms);
         }
-        let behind = Box::pin(self.late_behind_results(&answer, time_ms)).await;
+        let origins = Box::pin(self.read_origins(&answer, time_ms)).await.unwrap_or_default();
+        interruptions.extend(origins.interruptions);
         let failed = Box::pin(self.failed_inputs(interruptions, time_ms)).await;
-        for late in behind.into_iter().chain(failed) {
+        for late in origins.late.into_iter().chain(failed) {
             let missing =
                 answer.missing.get_or_insert(Missing { lag_ms: None, series: Vec::new() });
             missing.lag_ms = missing.lag_ms.max(Some(late.lag_ms));

@@ -88,7 +88,10 @@ const PROFILES: [(Profile, &[&str]); 9] = [
     ),
     (Profile::Zones, &["G90", "G91", "G92", "G93"]),
     (Profile::Senders, &["G134", "G135", "G136", "G151"]),
-    (Profile::Pairs, &["G139", "G140", "G141", "G142", "G143", "G144", "G145", "G146", "G147"]),
+    (
+        Profile::Pairs,
+        &["G139", "G140", "G141", "G142", "G143", "G144", "G145", "G146", "G147", "G157", "G158"],
+    ),
 ];
 
 /// The seed that last caught a bug, unless it was 0. Copy it from the table that a hunt prints.

@@ -15,8 +15,8 @@ use proto::{Labels, is_stale};
 use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::interruptions::Interruption;
 use self::interruptions::Interruptions;
+pub(crate) use self::interruptions::{Interruption, ScrapeOutcomes};
 use self::senders::{SenderKeys, Senders};
 
 mod interruptions;

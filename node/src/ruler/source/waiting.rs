@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::{Met, Obstacle, TenantSource, answer_of, only};
 use crate::config::millis;
-use crate::read::late::{Late, Punctuality};
+use crate::read::late::Punctuality;
 use crate::ruler::schedule::Patience;
 use crate::ruler::switches;
 use crate::ruler::waits::{Decision, Terms};
@@ -87,9 +87,9 @@ impl TenantSource<'_> {
         }
     }
 
-    /// The late inputs of the recorded series that an active alert reads. Those may be on time,
-    /// and yet lack a sender.
-    pub(super) async fn late_behind_results(&self, answer: &Answer, time_ms: i64) -> Option<Late> {
+    /// The inputs of the recorded series that an active alert reads. Those may be on time, and yet
+    /// lack a sender.
+    pub(super) async fn read_origins(&self, answer: &Answer, time_ms: i64) -> Option<Punctuality> {
         let Met { at, had_result, .. } = *self.met.lock();
         if !had_result && answer.samples.is_empty() {
             return None;
@@ -97,7 +97,7 @@ impl TenantSource<'_> {
         let query = self.definition.query_of_origins(at)?;
         // A failure of this query must not hold up the alert.
         let source = TenantSource::new(self.ruler, self.definition, Patience::WithoutBucket);
-        source.ask(query, time_ms, source.options()).await.ok()?.1.late
+        Some(source.ask(query, time_ms, source.options()).await.ok()?.1)
     }
 
     fn terms(&self, time_ms: i64) -> Terms<'_> {

@@ -3,7 +3,7 @@
 //! A pair that is stored once has no second server to show them, so alerts on them keep their state
 //! until the next scrape. Only `up` tells such a stale marker from the end of a series.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::is_stale;
 use query::Columns;
@@ -11,9 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{ARRIVAL_MS, hash_of, keep_shared};
 
-/// Most scrapes that a query tracks. Their targets must fit into one selector.
-const SCRAPES_MAX: usize = 1_024;
-const TARGET_LABELS: [&str; 2] = ["instance", "job"];
+/// Most scrapes that a query tracks.
+const SCRAPES_MAX: usize = 1 << 14;
 
 /// The series of one target that have a stale marker from the same scrape.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -25,16 +24,36 @@ pub(crate) struct Interruption {
     pub marker_ms: i64,
 }
 
-impl Interruption {
-    /// Whether a series of `up` shows that this scrape has failed. Its sample can arrive after the
-    /// markers, so only a later one proves the opposite.
-    pub(crate) fn is_failure(&self, labels: &[(String, String)], up: &[(i64, f64)]) -> bool {
-        let value_of = |name| labels.iter().find(|it| it.0 == name).map(|it| &it.1);
-        let mut since = up.iter().skip_while(|(ms, _)| *ms < self.value_ms);
-        TARGET_LABELS.iter().all(|name| self.labels.get(*name) == value_of(*name))
-            && since.next() == Some(&(self.value_ms, 1.0))
-            && since.next().is_none_or(|next| *next == (self.marker_ms, 0.0))
+/// What the recent samples of `up` say about scrapes.
+#[derive(Default)]
+pub(crate) struct ScrapeOutcomes {
+    /// The times of a good scrape and of the failed one after it. They identify a target even if
+    /// its series have another `job` and `instance`, as with `honor_labels`.
+    failures: BTreeSet<[i64; 2]>,
+    /// Each target whose last scrape was good, and its time.
+    last_good: BTreeSet<(u64, i64)>,
+}
+
+impl ScrapeOutcomes {
+    pub(crate) fn add(&mut self, labels: &[(String, String)], up: &[(i64, f64)]) {
+        let failures = up.array_windows().filter(|[before, next]| before.1 == 1.0 && next.1 == 0.0);
+        self.failures.extend(failures.map(|[before, next]| [before.0, next.0]));
+        if let Some(&(time_ms, 1.0)) = up.last() {
+            let target = target_of(labels.iter().map(|(name, value)| (&**name, &**value)));
+            self.last_good.insert((target, time_ms));
+        }
     }
+
+    /// The sample of `up` can arrive after the markers, so the lack of one counts too.
+    pub(crate) fn is_failure(&self, scrape: &Interruption) -> bool {
+        let target = target_of(scrape.labels.iter().map(|(name, value)| (&**name, &**value)));
+        self.failures.contains(&[scrape.value_ms, scrape.marker_ms])
+            || self.last_good.contains(&(target, scrape.value_ms))
+    }
+}
+
+fn target_of<'l>(labels: impl Iterator<Item = (&'l str, &'l str)>) -> u64 {
+    hash_of(labels.filter(|(name, _)| ["instance", "job"].contains(name)))
 }
 
 /// By the hash of their target and the time of their markers.
@@ -51,8 +70,7 @@ impl Interruptions {
         range_ms: i64,
     ) {
         let Some([value_ms, marker_ms]) = missed_scrape(columns, end_ms, range_ms) else { return };
-        let target = hash_of(labels.clone().filter(|(name, _)| TARGET_LABELS.contains(name)));
-        self.insert((target, marker_ms), value_ms, labels);
+        self.insert((target_of(labels.clone()), marker_ms), value_ms, labels);
     }
 
     pub(super) fn merge(&mut self, other: Interruptions) {
@@ -67,7 +85,7 @@ impl Interruptions {
 
     fn insert<'l>(
         &mut self,
-        key @ (_, marker_ms): (u64, i64),
+        key: (u64, i64),
         value_ms: i64,
         labels: impl Iterator<Item = (&'l str, &'l str)>,
     ) {
@@ -75,7 +93,7 @@ impl Interruptions {
         if self.0.len() < SCRAPES_MAX {
             keep_shared(&mut shared, labels);
             let labels = shared.unwrap_or_default();
-            self.0.insert(key, Interruption { labels, value_ms, marker_ms });
+            self.0.insert(key, Interruption { labels, value_ms, marker_ms: key.1 });
         }
     }
 }
@@ -132,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn only_up_of_the_same_target_shows_a_failure() {
+    fn only_up_shows_that_a_scrape_has_failed() {
         let mut all = Interruptions::default();
         for path in ["/a", "/b"] {
             let labels = [("instance", "i"), ("job", "j"), ("path", path), ("pod", "p")];
@@ -142,14 +160,16 @@ mod tests {
         assert_eq!(Vec::from_iter(found.labels.keys()), ["instance", "job", "pod"]);
         for (instance, up, expected) in [
             ("i", &[(0, 1.0), (30_000, 1.0), (60_000, 0.0)][..], true),
+            ("gateway", &[(30_000, 1.0), (60_000, 0.0), (90_000, 1.0)], true),
             ("i", &[(30_000, 1.0)], true),
+            ("other", &[(30_000, 1.0)], false),
             ("i", &[(30_000, 1.0), (60_000, 1.0)], false),
-            ("i", &[(30_000, 1.0), (65_000, 0.0)], false),
-            ("i", &[(31_000, 1.0)], false),
-            ("other", &[(30_000, 1.0), (60_000, 0.0)], false),
+            ("i", &[(31_000, 1.0), (61_000, 0.0)], false),
         ] {
             let labels = [("instance", instance), ("job", "j")].map(|(a, b)| (a.into(), b.into()));
-            assert_eq!(found.is_failure(&labels, up), expected, "{instance} {up:?}");
+            let mut outcomes = ScrapeOutcomes::default();
+            outcomes.add(&labels, up);
+            assert_eq!(outcomes.is_failure(found), expected, "{instance} {up:?}");
         }
     }
 }
