@@ -145,10 +145,24 @@ fn value_among(seen: &[Seen<'_>]) -> Option<Pick> {
 /// What a step sees of each copy. A value that has ended stays so when its series returns.
 fn seen_at(copies: &[ServerCopy], step: Step) -> Vec<Seen<'_>> {
     let mut seen = Vec::from_iter((0..copies.len()).filter_map(|it| Seen::of(copies, it, step)));
+    let has_ended = are_past_fills(&seen);
     for at in 0..seen.len() {
-        seen[at].is_current &= !(seen[at].has_value() && seen[at].is_superseded(&seen));
+        let own = &seen[at];
+        seen[at].is_current &= !(own.has_value() && (has_ended || own.is_superseded(&seen)));
     }
     seen
+}
+
+/// Whether the other copies have only filled a gap of an elected server, which has since had the
+/// series again and marked it. A standby is not late then: its next samples were discarded.
+fn are_past_fills(seen: &[Seen<'_>]) -> bool {
+    let [elected, others @ ..] = seen else { return false };
+    let is_value = |at: &usize| elected.copy.is_value(*at);
+    !elected.copy.server.is_labeled()
+        && !is_value(&(elected.samples.end - 1))
+        && elected.samples.clone().rfind(is_value).is_some_and(|last| {
+            others.iter().all(|it| !it.has_value() || it.last_ms() < elected.copy.time_ms(last))
+        })
 }
 
 /// What a step sees of one server's copy of a series.
@@ -356,11 +370,25 @@ impl<'s> Ranking<'s> {
         let server = self.ranked(own);
         let gap_ms = gap_ms(self.interval_ms);
         let mut later = server.since(own.last_ms()).array_windows();
+        if self.is_dropped(own, seen) {
+            return false;
+        }
         own.last_ms() >= self.fresh_ms
             || server.standing != Standing::Down
                 && own.last_ms() >= self.step.history_ms()
                 && own.interval_among(seen).is_none_or(|ms| ms > gap_ms)
                 && later.all(|[a, b]| b.time_ms - a.time_ms <= gap_ms)
+    }
+
+    /// Whether its server has scraped without a series, as after a restart, and another one has
+    /// marked it in a good scrape. Either alone may be a scrape that is arriving, or a failure.
+    fn is_dropped(&self, own: &Seen<'_>, seen: &[Seen<'_>]) -> bool {
+        let mut markers = seen.iter().filter(|it| it.is_current && !it.has_value());
+        let due_ms = own.last_ms().saturating_add(self.interval_ms / 2);
+        markers.any(|it| {
+            it.last_ms() > own.last_ms()
+                && self.ranked(it).scraped_between(it.last_ms() - 1, it.last_ms())
+        }) && self.ranked(own).scraped_between(due_ms, self.step.now_ms)
     }
 
     /// Whether two servers scrape different series.

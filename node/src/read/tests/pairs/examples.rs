@@ -8,15 +8,18 @@ use super::world::{counter, info, scrape};
 use super::*;
 
 /// Adds the scrapes of a server, separated by spaces. Each character is a series that it finds,
-/// `!` is a failure, and at `-` the server is down. A value is the second of its scrape.
+/// `!` is a failure, and at `-` the server is down. After `~` it has restarted in time for that
+/// scrape. A value is the second of its scrape.
 fn add(stored: &mut Stored, server: &'static str, first_s: i64, scrapes: &str, site: &str) {
     let mut previous = BTreeSet::new();
     for (time_s, found) in (first_s..).step_by(30).zip(scrapes.split_whitespace()) {
-        if found == "-" {
+        if found.starts_with(['-', '~']) {
             previous.clear();
+        }
+        if found == "-" {
             continue;
         }
-        let page = found.chars().filter(|it| *it != '!').map(|version| {
+        let page = found.chars().filter(|it| !"!~".contains(*it)).map(|version| {
             let mut name = info("", &version.to_string());
             name.push(("site", site.to_owned()));
             (name, time_s as f64)
@@ -50,6 +53,7 @@ fn a_step_shows_the_series_of_the_first_steady_server() {
         // The worked examples of points 2 and 3.
         ("1 1 2 2 2", "1 2x 2x 2x 2x", "1 1 2 2 2 2x 2x 2x"),
         ("1 1 - - 2", "1 1 2 2 2", "1 1 1 1 2 2 2 2"),
+        ("1 1 ~2 2 2", "1 2 2 2 2", "1 1 2 2 2 2 2 2"),
         ("1 1 ! 1 1", "1 1 1 1 1", "1 1 1 1 1 1 1 1"),
         ("1 1 ! 2 2", "1 1 2 2 2", "1 1 1 2 2 2 2 2"),
         ("1 1 2 1 1", "1 1 1 1 1", "1 1 2 2 1 1 1 1"),
@@ -361,6 +365,17 @@ fn an_old_fill_of_the_standby_does_not_outlast_the_stale_marker_of_the_elected_s
     let (exported, _) = node.export("info", times, Aggregate::Average);
     let last = exported.into_values().flatten().last().map(|it| (it.0, it.1.is_nan()));
     assert_eq!((last, node.overdue("info", 340_000)), (Some((300_000, true)), 0));
+}
+
+#[test]
+fn a_recent_fill_of_the_standby_does_not_bring_an_ended_series_back() {
+    let mut stored = Stored::new();
+    add(&mut stored, "", 0, "1 1 - 1 !", "");
+    add(&mut stored, "b", 72, "1", "");
+    assert_eq!(shown(&PairNode::with(&stored, true), 8), "1 1 1 1 1 1 - -");
+    // It is no end for another standby either, which has the series after a failed scrape.
+    add(&mut stored, "c", 110, "1", "");
+    assert_eq!(shown(&PairNode::with(&stored, true), 7), "1 1 1 1 1 1 1");
 }
 
 #[test]
