@@ -85,7 +85,7 @@ impl Minio {
     /// Copies the blocks below a prefix into a folder, with curl.
     pub fn download_blocks(&self, prefix: &str, to: &Path) {
         for block in std::fs::read_dir(self.folder_of(prefix)).into_iter().flatten().flatten() {
-            // A block that is being uploaded could get its `meta.json` after its chunks were missed.
+            // An upload could add `meta.json` after the chunks were missed.
             if !block.path().join("meta.json").exists() {
                 continue;
             }

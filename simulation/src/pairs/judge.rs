@@ -99,6 +99,21 @@ impl Judge<'_> {
             })
     }
 
+    /// Whether a standby's stale marker was stored right before another scrape of its target.
+    fn is_marker_at_return(&self, series: &Labels, time_ms: i64) -> bool {
+        let bits = self.stored.samples.get(series).and_then(|stored| stored.get(&time_ms));
+        let all = || self.history.samples.iter();
+        bits == Some(&STALE_NAN_BITS)
+            && all().any(|it| {
+                it.time_ms == time_ms + 1 && it.series.get("instance") == series.get("instance")
+            })
+            && all().any(|it| {
+                it.series == *series
+                    && it.bits == STALE_NAN_BITS
+                    && (it.time_ms - time_ms).abs() < KEPT_MS
+            })
+    }
+
     /// I3: each stored sample was scraped.
     fn check_invented(&self) -> Result {
         let mut scraped = BTreeSet::new();
@@ -109,7 +124,9 @@ impl Judge<'_> {
         let metrics = BTreeSet::from_iter(scraped.iter().map(|(series, ..)| series.metric_name()));
         let all = self.stored.samples.iter();
         for (series, samples) in all.filter(|(series, _)| metrics.contains(series.metric_name())) {
-            let mut samples = samples.iter().filter(|(t, _)| !self.is_moved_marker(series, **t));
+            let mut samples = samples.iter().filter(|(t, _)| {
+                !self.is_moved_marker(series, **t) && !self.is_marker_at_return(series, **t)
+            });
             if let Some(odd) = samples.find(|(t, bits)| !scraped.contains(&(series, **t, **bits))) {
                 return fail("I3", format!("no server has scraped {odd:?} of {series}"));
             }
@@ -170,9 +187,11 @@ impl Judge<'_> {
     fn check_end(&self, scraped: &[&Sample]) -> Result {
         let Some(last) = scraped.iter().rfind(|sample| self.has(sample)) else { return Ok(()) };
         let end = last.time_ms..last.time_ms + 2 * SCRAPE_MS;
+        let newest = self.stored.samples.get(&last.series).and_then(|it| it.keys().next_back());
         if last.series.metric_name() != VERSIONS
             || last.bits == STALE_NAN_BITS
             || self.is_moved_marker(&last.series, last.time_ms + 1)
+            || newest.is_some_and(|ms| self.is_marker_at_return(&last.series, *ms))
             || end.end > self.stored.times.end
             || meets(&self.history.crashes, end.clone())
         {
@@ -271,14 +290,31 @@ impl Judge<'_> {
         })
     }
 
+    /// The targets and times at which a brief version shows, because the only server that saw it
+    /// went down before its stale marker. That is a known limit.
+    fn unmarked_versions(&self) -> Vec<(&str, Range<i64>)> {
+        let all = self.history.samples.iter().filter(|it| it.acked_ms.is_some());
+        let brief = all.filter(|it| it.kind == Kind::Uneven && it.series.metric_name() == VERSIONS);
+        let (markers, values): (Vec<_>, Vec<_>) = brief.partition(|it| it.bits == STALE_NAN_BITS);
+        let unmarked =
+            values.into_iter().filter(|it| markers.iter().all(|m| m.series != it.series));
+        let each = unmarked.filter_map(|it| {
+            Some((it.series.get("instance")?, it.time_ms..it.time_ms + 5 * RANGE_MS))
+        });
+        each.collect()
+    }
+
     /// I55 and I56: queries and rules show each target as if one healthy server had scraped it.
     fn check_graph(&self, query: Query, targets: &BTreeSet<&str>) -> Result {
         let is_rule = query >= Query::RecordedAge;
+        let unmarked = self.unmarked_versions();
         let times = self.stored.times.clone().step_by(STEP_MS as usize);
         for (time_ms, target) in times.flat_map(|ms| targets.iter().map(move |it| (ms, *it))) {
             // Without a stale marker, a series is shown for five minutes.
             let reach_ms = if query == Query::VersionAge { 5 * RANGE_MS } else { RANGE_MS };
             if meets(&self.history.holes, time_ms - reach_ms - 2 * SCRAPE_MS..time_ms)
+                || query == Query::VersionAge
+                    && unmarked.iter().any(|it| it.0 == target && it.1.contains(&time_ms))
                 || query == Query::Queued && target != BUSY
                 || query == Query::RecordedRate && time_ms < FIRST_RATE_MS
                 || is_rule && meets(&self.history.delays, time_ms - SCRAPE_MS..time_ms)

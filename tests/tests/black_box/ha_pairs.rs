@@ -212,6 +212,28 @@ fn the_standby_goes_on_without_delay_with_series_that_the_elected_server_has_los
 }
 
 #[test]
+fn one_version_shows_at_all_times_if_a_label_changes_while_the_elected_server_restarts() {
+    let mut site = Site::start(ClusterPlan::of(1), "");
+    // Nodes know the interval only of series with recent samples.
+    site.start_ms += 13 * 60_000;
+    let page = |server, version| {
+        let info = series_of("info", server, &[("v", version)]);
+        vec![(info, 1.0), (series_of("up", server, &[]), 1.0)]
+    };
+    // It misses the scrape at 40, and forgets the first version.
+    for (second, version) in [(0, "1"), (10, "1"), (20, "1"), (30, "1"), (50, "2"), (60, "2")] {
+        site.write(second, &page("a", version));
+    }
+    let marker = (series_of("info", "b", &[("v", "1")]), f64::from_bits(STALE_NAN_BITS));
+    site.write(34, &[page("b", "2"), vec![marker]].concat());
+    wait_for("the first version to end", LIMIT, || {
+        let count = site.count("info", 60);
+        if count == 1 { Ok(()) } else { Err(format!("{count} series")) }
+    });
+    assert_eq!([35, 49, 50].map(|second| site.count("info", second)), [1; 3]);
+}
+
+#[test]
 fn no_server_is_elected_until_all_nodes_have_the_setting() {
     let mut site = Site::start(ClusterPlan::of(3).flag("--receive.replication-factor=2"), "");
     let late = site.cluster.folder().join("late.yml");

@@ -110,7 +110,8 @@ impl Ingester {
     ) -> Result<(), WriteError> {
         let Some(labeled) = storable(self.read_labeled(server, kept).await)? else { return Ok(()) };
         let all = (0..labeled.series()).filter_map(|at| Some((at, labeled.time_of(at)?)));
-        let all = Vec::from_iter(all);
+        // A stale marker waits for its check, as does the series that replaces this one.
+        let all = Vec::from_iter(all.filter(|(at, ms)| !is_marker(&labeled, *at, *ms)));
         let lasts = self.router.last_samples(&labeled, &all, Reading::Current).await?;
         let filled = all.into_iter().zip(lasts).filter(|((_, ms), last)| !is_foreign(*ms, *last));
         let filled = Vec::from_iter(filled.map(|(sample, _)| sample));
@@ -299,7 +300,7 @@ impl Findings {
 }
 
 /// `None` for a request that could not be stored either.
-fn storable(read: Result<Built, WriteError>) -> Result<Option<Request>, WriteError> {
+pub(super) fn storable(read: Result<Built, WriteError>) -> Result<Option<Request>, WriteError> {
     match read {
         Ok(built) => Ok(Some(built.request)),
         Err(error @ WriteError::Unavailable(_)) => Err(error),
@@ -314,7 +315,7 @@ fn spread(length: usize, count_max: usize, seed: i64) -> impl Iterator<Item = us
     (0..count).map(move |number| (start + number * length / count) % length)
 }
 
-fn is_marker(request: &Request, series: usize, time_ms: i64) -> bool {
+pub(super) fn is_marker(request: &Request, series: usize, time_ms: i64) -> bool {
     let (times_ms, values) = request.samples_of(series);
     times_ms.binary_search(&time_ms).is_ok_and(|at| is_stale(values[at]))
 }

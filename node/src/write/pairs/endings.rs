@@ -4,14 +4,15 @@
 //!   its own, as it does across a restart;
 //! - with the label, if any node has stored the standby's values of that series.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use proto::{Labels, STALE_NAN_BITS};
 
-use super::plan::{CHECKED_AFTER_MS, End, needs_own_marker};
+use super::checking::{is_marker, storable, target_of};
+use super::plan::{ALWAYS, CHECKED_AFTER_MS, End, needs_own_marker, probes_ms};
 use super::releasing::Limited;
-use super::{Body, Server};
+use super::{Body, Kept, Server};
 use crate::write::builder::Built;
 use crate::write::replica::Reading;
 use crate::write::{Ingester, WriteError};
@@ -22,6 +23,10 @@ pub(super) const ENDING_BYTES: usize = 64;
 const AGE_MS_MAX: i64 = 5 * 60_000;
 /// A pass takes no further requests once it has so many markers.
 const AT_ONCE: usize = 10_000;
+/// So many other series show when the elected server has scraped a target. Some may be new.
+const WITNESSES: usize = 4;
+
+type TimesByTarget = BTreeMap<String, BTreeSet<i64>>;
 
 /// The stale markers of one request of a standby, held until we know whether they are needed.
 pub(super) struct Endings {
@@ -78,12 +83,23 @@ impl Ingester {
         let request = self.request_of(&body, &markers).await?.request;
         let asked = Vec::from_iter((0..request.series()).map(|at| (at, now_ms)));
         let lasts = self.router.last_samples(&request, &asked, Reading::Current).await?;
+        let ends = Vec::from_iter(lasts.into_iter().enumerate().filter_map(|(at, last)| {
+            Some((at, last?, End::of(request.time_of(at)?, last, elected_ms)))
+        }));
+        let mut probes = TimesByTarget::new();
+        for (at, last, _) in ends.iter().filter(|(.., end)| matches!(end, End::At(_))) {
+            probes.entry(target_of(&request, *at)).or_default().extend(probes_ms(*last));
+        }
+        let mut scrapes = TimesByTarget::new();
+        for endings in &due {
+            scrapes.append(&mut self.find_scrapes(server, &endings.body, &mut probes).await?);
+        }
         let mut ended = BTreeMap::new();
         let mut open = BTreeMap::new();
-        for (at, last) in lasts.into_iter().enumerate() {
-            let marker = request.canonical_labels(at).zip(request.time_of(at));
-            let Some((labels, marker_ms)) = marker else { continue };
-            match End::of(marker_ms, last, elected_ms) {
+        for (at, last, end) in ends.into_iter().filter(|(.., end)| *end != End::Needless) {
+            let Some(labels) = request.canonical_labels(at) else { continue };
+            let scrapes_ms = scrapes.get(&target_of(&request, at));
+            match scrapes_ms.map_or(end, |it| end.at_return(last, it, elected_ms)) {
                 End::Needless => {}
                 End::UnknownUntil(due_ms) => _ = open.insert(labels, due_ms),
                 End::At(time_ms) => _ = ended.insert(labels, time_ms),
@@ -97,6 +113,46 @@ impl Ingester {
             *due_ms = markers.iter().map(|(labels, _)| open[labels]).min().unwrap_or(0);
         }
         Ok(())
+    }
+
+    /// The elected server's last scrapes of some targets up to each of their `probes`, as other
+    /// series of a body show them. Removes those targets from `probes`.
+    async fn find_scrapes(
+        &self,
+        server: &Server,
+        body: &Arc<Body>,
+        probes: &mut TimesByTarget,
+    ) -> Result<TimesByTarget, WriteError> {
+        let mut scrapes = TimesByTarget::new();
+        if probes.is_empty() {
+            return Ok(scrapes);
+        }
+        let all = Kept { body: body.clone(), times: ALWAYS, is_stored: false, is_continued: false };
+        let Some(request) = storable(self.read_unlabeled(server, &all).await)? else {
+            return Ok(scrapes);
+        };
+        let mut witnesses = BTreeMap::<String, Vec<usize>>::new();
+        // Prometheus sends `up` and other steady series at the end of a scrape.
+        for at in (0..request.series()).rev() {
+            let target = target_of(&request, at);
+            let is_value = request.time_of(at).is_some_and(|ms| !is_marker(&request, at, ms));
+            if is_value && probes.contains_key(&target) {
+                witnesses.entry(target).or_default().push(at);
+            }
+        }
+        let mut asked = Vec::new();
+        let mut targets = Vec::new();
+        for (target, series) in &witnesses {
+            for time_ms in probes.remove(target).unwrap_or_default() {
+                asked.extend(series.iter().take(WITNESSES).map(|at| (*at, time_ms)));
+            }
+            targets.resize(asked.len(), target);
+        }
+        let lasts = self.router.last_samples(&request, &asked, Reading::Current).await?;
+        for (target, last) in targets.into_iter().zip(lasts) {
+            scrapes.entry(target.clone()).or_default().extend(last.map(|it| it.time_ms));
+        }
+        Ok(scrapes)
     }
 
     async fn end_labeled(&self, server: &Server, endings: &mut Endings) -> Result<(), WriteError> {

@@ -1,6 +1,6 @@
 //! Decides what becomes of the samples of an HA pair. Pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use cluster::Servers;
 use cluster::state::{Pair, PairTerm, STANDBY_KEPT_MS};
@@ -20,6 +20,8 @@ const INTERVAL_MS_UNKNOWN: i64 = 15_000;
 const REACH_MS_MAX: i64 = 5 * 60_000;
 /// A scrape of the elected server is missing when its other samples are this much newer.
 const OVERDUE_MS: i64 = 8_000;
+/// The end of a series waits for at most this many of the elected server's scrapes.
+const MISSED_SCRAPES_MAX: i64 = 8;
 /// Kept requests are checked together when the oldest has waited this long for that.
 const CHECK_EVERY_MS: i64 = 10_000;
 /// When the elected server is this far past a standby's sample, its node has checked it.
@@ -233,6 +235,33 @@ impl End {
             End::At(marker_ms.max(last.time_ms + 1))
         }
     }
+
+    /// Moves an end to where the elected server has returned to the target, because any successor
+    /// begins there. `scrapes_ms` has its samples of other series up to each of [`probes_ms`].
+    pub fn at_return(self, last: LastSample, scrapes_ms: &BTreeSet<i64>, elected_ms: i64) -> End {
+        if !matches!(self, End::At(_)) || !scrapes_ms.contains(&last.time_ms) {
+            return self;
+        }
+        let known_ms = elected_ms - OVERDUE_MS;
+        match scrapes_ms.range(last.time_ms + 1..).next().copied() {
+            // The series' own sample may yet arrive, and must find its timestamp free.
+            Some(next_ms) if next_ms <= known_ms => End::At((next_ms - 1).max(last.time_ms + 1)),
+            Some(next_ms) => End::UnknownUntil(next_ms + OVERDUE_MS),
+            None => {
+                let early_ms = last.interval_ms.unwrap_or(0) / 2;
+                let next_ms = probes_ms(last).map(|ms| ms - early_ms).find(|ms| *ms > known_ms);
+                next_ms.map_or(self, |ms| End::UnknownUntil(ms + OVERDUE_MS))
+            }
+        }
+    }
+}
+
+/// A time after the scrape of a sample, and after each of those in which a restart may end.
+pub(super) fn probes_ms(last: LastSample) -> impl Iterator<Item = i64> {
+    last.interval_ms.into_iter().flat_map(move |interval_ms| {
+        let scrapes = (STANDBY_KEPT_MS / interval_ms.max(1) + 1).min(MISSED_SCRAPES_MAX);
+        (0..=scrapes).map(move |count| last.time_ms + count * interval_ms + interval_ms / 2)
+    })
 }
 
 /// Whether a standby's series with its replica label still shows at the time of its stale marker.

@@ -182,6 +182,24 @@ fn a_marker_of_the_standby_ends_only_a_series_that_the_elected_server_has_droppe
 }
 
 #[test]
+fn a_series_ends_where_the_elected_server_has_returned_to_its_target() {
+    let last = LastSample::new(100_000, Some(15_000));
+    let end = End::At(110_000);
+    for (scrapes_s, elected_s, expected) in [
+        (&[100, 115, 130][..], 140, End::At(114_999)),
+        (&[100, 130], 140, End::At(129_999)),
+        (&[100, 130], 135, End::UnknownUntil(138_000)),
+        (&[100], 140, End::UnknownUntil(153_000)),
+        // It has lost the target, or the other series have their own timestamps.
+        (&[100], 200, end),
+        (&[97, 112], 140, end),
+    ] {
+        let scrapes_ms = scrapes_s.iter().map(|second| second * 1_000).collect();
+        assert_eq!(end.at_return(last, &scrapes_ms, elected_s * 1_000), expected, "{scrapes_s:?}");
+    }
+}
+
+#[test]
 fn only_a_check_discards_samples_that_are_not_stored() {
     let kept = Waiting { route: Standby, newest_ms: 0, age_ms: 0, is_stored: false };
     let stored = Waiting { is_stored: true, ..kept };
