@@ -197,7 +197,8 @@ impl Judge<'_> {
         {
             return Ok(());
         }
-        fail("I51", format!("{} has no stale marker:{}", last.series, self.around(scraped, end)))
+        let around = self.around(scraped, end);
+        fail("I51", format!("{} has no stale marker, and ends at {newest:?}:{around}", last.series))
     }
 
     /// I52: the values without the replica label come from the servers in the order of their terms,

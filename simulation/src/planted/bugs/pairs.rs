@@ -7,8 +7,8 @@ pub const BUGS: [Bug; 11] = [
         "G139",
         "standby-never-takes-over",
         "the first server of a pair stays elected",
-        &["I51"],
-        "the scrapes of the standby are missing while that server is down",
+        &["I51", "I54"],
+        "the scrapes of the standby are missing or keep their label while that server is down",
     ),
     bug(
         "G140",
