@@ -187,18 +187,22 @@ impl Judge<'_> {
     fn check_end(&self, scraped: &[&Sample]) -> Result {
         let Some(last) = scraped.iter().rfind(|sample| self.has(sample)) else { return Ok(()) };
         let end = last.time_ms..last.time_ms + 2 * SCRAPE_MS;
-        let newest = self.stored.samples.get(&last.series).and_then(|it| it.keys().next_back());
+        let stored = self.stored.samples.get(&last.series).into_iter();
+        let later = Vec::from_iter(stored.flat_map(|it| it.range(end.start + 1..)).map(|it| *it.0));
         if last.series.metric_name() != VERSIONS
             || last.bits == STALE_NAN_BITS
             || self.is_moved_marker(&last.series, last.time_ms + 1)
-            || newest.is_some_and(|ms| self.is_marker_at_return(&last.series, *ms))
+            || later.iter().any(|ms| self.is_marker_at_return(&last.series, *ms))
             || end.end > self.stored.times.end
             || meets(&self.history.crashes, end.clone())
         {
             return Ok(());
         }
         let around = self.around(scraped, end);
-        fail("I51", format!("{} has no stale marker, and ends at {newest:?}:{around}", last.series))
+        fail(
+            "I51",
+            format!("{} has no stale marker, and goes on at {later:?}:{around}", last.series),
+        )
     }
 
     /// I52: the values without the replica label come from the servers in the order of their terms,
