@@ -1,6 +1,6 @@
 # docker build -f deploy/Dockerfile -t granary:0.7.0 .
 ARG RUST=rust:1.95-bookworm
-# Any base with glibc 2.36 or later will do, also one without a shell.
+# A base needs glibc 2.36 or later and libgcc_s.so.1. It needs no shell.
 ARG BASE=debian:bookworm-slim
 
 FROM ${RUST} AS build
