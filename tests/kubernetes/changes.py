@@ -7,7 +7,7 @@ import urllib.error
 from collections.abc import Generator
 
 from load import under_load
-from plane import control
+from plane import cluster
 from plane.api import Object, path
 from plane.system import shell, wait
 from release import Release, is_ready
@@ -113,11 +113,12 @@ def roll(release: Release, change: Object, flags: str = "") -> None:
 
 def upgrade(release: Release) -> None:
     """The new pods also read their zone from their machine, as before Kubernetes 1.35."""
+    cluster.run("tag", f"{cluster.IMAGE} granary:next")
     roll(release, {"image": {"tag": "next"}, "zones": {"fromNodes": True}})
     [container] = release.pods()["granary-0"]["spec"]["containers"]
     assert "GRANARY_NODE_ZONE" not in [variable["name"] for variable in container["env"]]
     rings = release.admin("ring")["hashrings"]
-    assert {node["zone"] for ring in rings for node in ring["nodes"]} == {control.ZONE}
+    assert {node["zone"] for ring in rings for node in ring["nodes"]} == {cluster.FIRST_ZONE}
 
 
 def upgrade_and_scale(release: Release) -> None:
@@ -197,18 +198,14 @@ def refusals(release: Release) -> None:
 
 @contextlib.contextmanager
 def unready(release: Release, pod: str) -> Generator[None, None, None]:
-    """The kubelet reports only changes of a probe, so this status stays."""
-    target = f"{path('pods', release.namespace, pod)}/status"
-
-    def report(status: str) -> None:
-        conditions = [{"type": "Ready", "status": status}]
-        release.api.call("PATCH", target, {"status": {"conditions": conditions}})
-
-    report("False")
+    """The liveness probe allows this for a minute."""
+    cluster.signal(release.pods()[pod], "SIGSTOP")
     try:
+        wait(f"{pod} is not ready", lambda: not is_ready(release.pods()[pod]))
         yield
     finally:
-        report("True")
+        cluster.signal(release.pods()[pod], "SIGCONT")
+    release.settle()
 
 
 def one_pod_down(release: Release) -> None:
@@ -224,17 +221,19 @@ def one_pod_down(release: Release) -> None:
     # A wrong image stops a rollout at this pod, and Kubernetes replaces it first.
     with unready(release, "granary-2"):
         release.dry_run(image)
-    release.settle()
 
 
 @contextlib.contextmanager
-def small_machine(release: Release) -> Generator[None, None, None]:
+def full_machine(release: Release) -> Generator[None, None, None]:
     """It counts for the spread, but no pod can move there, as with a volume in another zone."""
-    control.add_machine(release.api, "small", "zone-2", {**control.ALLOCATABLE, "memory": "1Mi"})
+    cluster.run("on", "2 full")
     try:
+        # A machine does not count until Kubernetes has removed the taint not-ready.
+        node = path("nodes", name="machine-2")
+        wait("it has no taint", lambda: "taints" not in release.api.call("GET", node)["spec"])
         yield
     finally:
-        release.api.call("DELETE", path("nodes", name="small"))
+        cluster.remove_machine(release.api, 2)
 
 
 def new_machine(release: Release) -> None:
@@ -244,9 +243,9 @@ def new_machine(release: Release) -> None:
         pod = release.pods().get("granary-2")
         return bool(pod and pod["metadata"]["uid"] != uid and "nodeName" in pod["spec"])
 
-    with small_machine(release):
+    with full_machine(release):
         release.kubectl("delete pod granary-2")
-        wait("the restarted pod has a machine", is_placed, 0.5, 30)
+        wait("the restarted pod has a machine", is_placed, 0.5)
         release.settle()
 
 
@@ -256,15 +255,16 @@ def required_spread(release: Release) -> None:
     release.dry_run({**machines, **zones})
     error = release.refusal({"minDomains": 3})
     assert "Set hashrings.default.minDomains=0" in error, error
-    with small_machine(release):
+    with full_machine(release):
         error = release.refusal(machines)
-        assert "3 in machine, 0 in small" in error, error
+        assert "3 in machine-1, 0 in machine-2" in error, error
         error = release.refusal(zones)
         assert "3 in zone-1, 0 in zone-2" in error, error
         release.dry_run({**machines, "verifyPodsReady": False})
         # The scheduler ignores the machines that a pod may not use.
-        release.dry_run({**machines, "nodeSelector": {"kubernetes.io/hostname": control.MACHINE}})
-        shell("kubectl taint node small reserved:NoSchedule")
+        selector = {"kubernetes.io/hostname": cluster.FIRST_MACHINE}
+        release.dry_run({**machines, "nodeSelector": selector})
+        shell("kubectl taint node machine-2 reserved:NoSchedule")
         release.dry_run(machines)
         release.refusal({**machines, "tolerations": [{"key": "reserved", "operator": "Exists"}]})
 

@@ -4,12 +4,16 @@ import json
 import re
 import urllib.request
 
-from plane import control, network
-from plane.system import REPOSITORY, attempt, shell, wait
-from release import Release, is_ready
+from plane import cluster, prometheus_operator
+from plane.policies import allows
+from plane.system import REPOSITORY, attempt, background, running, shell, wait
+from release import EXAMPLE, Release, is_ready
 
 GUIDE = REPOSITORY / "docs/how-to/try-on-kind.md"
 TENANTS = ["a", "b", "cluster"]
+# The size that the guide asks for, less what KIND's own pods request.
+CPU_MILLICORES_MAX = 1050
+MEMORY_MIB_MAX = 3500
 
 
 def block(heading: str, language: str = "sh") -> str:
@@ -21,20 +25,26 @@ def block(heading: str, language: str = "sh") -> str:
 
 
 def install(release: Release) -> None:
+    shell('kubectl create -f "$KUBE_PROMETHEUS_DIR/crds"')
+    # kubectl fails at once for a definition that has no conditions yet.
+    established = "kubectl wait crd --all --for=condition=Established"
+    wait("the CRDs are established", lambda: shell(established))
+    background(prometheus_operator.run, release.api)
     shell(block("Start MinIO"))
     shell(block("Install granary"))
     shell(block("Start a Prometheus for each tenant"))
-    network.forward(release.api, ("127.0.0.1", 10902), release.service(), "http")
-    check_table()
+    with running(block("Forward the port")):
+        check_table()
     assert release.routes() == {"a": "hashring-0", "b": "hashring-0", "cluster": "default"}
     rings = release.admin("ring")["hashrings"]
     shapes = {ring["name"]: (len(ring["nodes"]), ring["replication_factor"]) for ring in rings}
     assert shapes == {"default": (3, 2), "hashring-0": (3, 2)}, shapes
-    assert {node["zone"] for ring in rings for node in ring["nodes"]} == {control.ZONE}
+    assert {node["zone"] for ring in rings for node in ring["nodes"]} == {cluster.FIRST_ZONE}
     assert release.admin("bucket")["bucket"]["error"] is None
     assert release.by_tenant("min by (tenant_id) (up)") == dict.fromkeys(TENANTS, 1)
     assert release.by_tenant("count by (tenant_id) (up)", "tenant-a-token") == {"a": 1}
     check_alerts(release)
+    check_requests(release)
 
 
 def check_table() -> None:
@@ -55,6 +65,14 @@ def check_alerts(release: Release) -> None:
     assert sorted(loaded) == sorted(re.findall(r"- (?:alert|record): (\S+)", source)), loaded
 
 
+def check_requests(release: Release) -> None:
+    pods = release.api.all("pods")
+    requests = [pod["spec"]["containers"][0]["resources"]["requests"] for pod in pods]
+    cpu = sum(int(request["cpu"].removesuffix("m")) for request in requests)
+    memory = sum(int(request["memory"].removesuffix("Mi")) for request in requests)
+    assert cpu <= CPU_MILLICORES_MAX and memory <= MEMORY_MIB_MAX, f"{cpu}m and {memory}Mi"
+
+
 def policies(release: Release) -> None:
     api = release.api
     node = release.pods()["granary-hashring-0-0"]
@@ -62,8 +80,10 @@ def policies(release: Release) -> None:
     [minio] = [pod for pod in api.all("pods", "granary") if pod["metadata"]["name"] == "minio-0"]
     peer = release.pods()["granary-0"]
     for source, expected in (team, [19291]), (minio, []), (peer, [10901]):
-        ports = [port for port in (10901, 10902, 19291) if network.allows(api, source, node, port)]
+        ports = [port for port in (10901, 10902, 19291) if allows(api, source, node, port)]
         assert ports == expected, f"{source['metadata']['name']} reaches {ports}"
+    for name in TENANTS:
+        release.check_writers(f"tenant-{name}")
     account = "--as=system:serviceaccount:granary:granary -n granary"
     for request in "get secrets", "get statefulsets/minio --subresource=scale":
         assert attempt(f"kubectl auth can-i {account} {request}").stdout == "no\n", request
@@ -72,7 +92,7 @@ def policies(release: Release) -> None:
 def commands(release: Release) -> None:
     """The runbooks run all commands in this way, also those that call no node."""
     login = "GRANARY_HTTP_CONFIG_FILE=/etc/granary/login.yml"
-    granary = f"kubectl exec -n {release.namespace} granary-0 -- env {login} granary"
+    granary = f"kubectl exec -i -n {release.namespace} granary-0 -- env {login} granary"
     assert "granary-hashring-0-2" in shell(f"{granary} ring show")
     shell(f"{granary} config check")
     bucket = release.api.data("secrets", release.namespace, "granary-bucket") or {}
@@ -82,6 +102,8 @@ def commands(release: Release) -> None:
 
 def nginx(release: Release) -> None:
     old = {pod["metadata"]["uid"] for pod in release.api.all("pods")}
+    [image] = re.findall(r"image: (\S+)", (REPOSITORY / EXAMPLE / "nginx.yaml").read_text())
+    cluster.run("pack", f"{image} nginx")
     shell(block("Variant: an nginx for each tenant"))
 
     def are_replaced() -> bool:
@@ -90,6 +112,9 @@ def nginx(release: Release) -> None:
         return len(new) == 2 * len(TENANTS)
 
     wait("each tenant has an nginx and a new Prometheus", are_replaced)
+    for name in TENANTS:
+        pods = release.api.all("pods", f"tenant-{name}")
+        assert all(allows(release.api, one, other, 8080) for one in pods for other in pods), name
     release.wait_for_samples(TENANTS)
     counts = release.by_tenant("count by (tenant_id) (count by (tenant_id, pod) (up))")
     assert counts == {"a": 1, "b": 1, "cluster": 7}, counts

@@ -1,10 +1,12 @@
 """The check of the plain manifest: it updates the one of the last release."""
 
 import json
+import os
 
 import yaml
 
 from load import under_load
+from plane import cluster
 from plane.system import shell, wait
 from release import Release
 
@@ -24,6 +26,8 @@ def update(example: Release) -> None:
         git show {RELEASE}:deploy/kubernetes/make-secret | bash | kubectl create -n plain -f -"""
     )
     add_bucket(release)
+    before = os.path.realpath(os.environ.get("GRANARY_BEFORE", release.program))
+    cluster.run("build", f"{IMAGE_BEFORE} {before}")
     old = shell(f"git show {RELEASE}:{MANIFEST}").replace("granary:0.1.0", IMAGE_BEFORE)
     apply(release, old)
     uids = set(release.uids().values())

@@ -80,6 +80,7 @@ def own_tenant(release: Release) -> None:
     shell(f"kubectl label namespace {NAMESPACE} granary/write=true")
     shell("kubectl create -f -", json.dumps(objects(url)))
     release.wait_for_samples([NAMESPACE])
+    release.check_writers(NAMESPACE)
     assert release.by_tenant('count by (tenant_id) (up{job="own"})') == {NAMESPACE: 1}
     assert release.uids() == uids, "pods have restarted"
 

@@ -1,5 +1,6 @@
 """An installed granary, as its operator handles it."""
 
+import itertools
 import json
 import time
 import urllib.parse
@@ -7,21 +8,23 @@ import urllib.request
 from typing import Any
 
 from plane.api import Api, Object
+from plane.policies import allows
 from plane.system import attempt, shell, wait
 
 CHART = "deploy/helm/granary"
 EXAMPLE = "deploy/examples/kind"
 REQUEST_SECONDS_MAX = 30
-ROLLOUT_SECONDS_MAX = 400
+ROLLOUT_SECONDS_MAX = 900
 
 
 class Release:
-    """A release with the name granary. `values` are those beyond the example's."""
+    """A release with the name granary. `values` are those beyond its file of values."""
 
     def __init__(self, api: Api, program: str, namespace: str) -> None:
         self.api = api
         self.program = program
         self.namespace = namespace
+        self.values_file = f"{EXAMPLE}/values.yaml"
         self.values: Object = {}
         self.prefix = ""
 
@@ -30,7 +33,7 @@ class Release:
         return shell(f"kubectl {verb} -n {self.namespace} {rest}")
 
     def helm(self, flags: str = "") -> str:
-        files = f"-f {EXAMPLE}/values.yaml -f -"
+        files = f"-f {self.values_file} -f -"
         return f"helm upgrade --install granary {CHART} -n {self.namespace} {files} {flags}"
 
     def upgrade(self, change: Object, flags: str = "") -> str:
@@ -125,6 +128,13 @@ class Release:
             return True
 
         wait("the members are the pods", agree, pause_seconds=1)
+
+    def check_writers(self, namespace: str) -> None:
+        """The network policy lets the pods of a namespace write."""
+        writers = self.api.all("pods", namespace)
+        assert writers, f"{namespace} has no pods"
+        for writer, node in itertools.product(writers, self.pods().values()):
+            assert allows(self.api, writer, node, 19291), f"{namespace} may not write"
 
     def wait_for_samples(self, tenants: list[str]) -> None:
         """Until each of these tenants has a sample of `up` that was scraped after this call."""

@@ -1,1 +1,1 @@
-"""A cluster of one machine: Kubernetes' real control plane, and stand-ins for the rest."""
+"""The checks' access to the cluster, and stand-ins for the parts that it lacks."""

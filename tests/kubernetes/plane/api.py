@@ -1,19 +1,22 @@
 """A client of the API server, with a copy of the objects that it watches."""
 
 import base64
+import contextlib
 import json
 import ssl
 import threading
+import time
 import urllib.request
-from http.client import HTTPResponse
+from collections.abc import Callable
+from http.client import HTTPException, HTTPResponse
 from typing import Any
 
 from .system import background
 
 Object = dict[str, Any]
 
+WATCH_PAUSE_SECONDS = 0.2
 GROUPS = {
-    "endpointslices": "discovery.k8s.io/v1",
     "networkpolicies": "networking.k8s.io/v1",
     "podmonitors": "monitoring.coreos.com/v1",
     "prometheuses": "monitoring.coreos.com/v1",
@@ -52,6 +55,7 @@ class Api:
         self.token = token
         self.lock = threading.Lock()
         self.watched: dict[str, dict[tuple[str, str], Object]] = {}
+        self.listeners: dict[str, Callable[[Object], None]] = {}
 
     def open(self, method: str, target: str, body: Object | None = None) -> HTTPResponse:
         kind = "application/json"
@@ -88,6 +92,11 @@ class Api:
             return data
         return {key: base64.b64decode(value).decode() for key, value in data.items()}
 
+    def listen(self, kind: str, listener: Callable[[Object], None]) -> None:
+        """Calls `listener` with each new version of an object, including its last one."""
+        self.listeners[kind] = listener
+        self.copy_of(kind)
+
     def copy_of(self, kind: str) -> dict[tuple[str, str], Object]:
         with self.lock:
             if kind not in self.watched:
@@ -101,19 +110,27 @@ class Api:
         return listed["metadata"]["resourceVersion"]
 
     def watch(self, kind: str, version: str) -> None:
+        # The API server ends a watch now and then, finds its version too old, or is down.
         while True:
-            with self.open("GET", f"{path(kind)}?watch=true&resourceVersion={version}") as lines:
-                for event in map(json.loads, lines):
-                    if event["type"] == "ERROR":
-                        break
-                    item = event["object"]
-                    # Readers keep the dictionary that they got, so it must not change.
-                    items = {**self.watched[kind], key_of(item): item}
-                    if event["type"] == "DELETED":
-                        del items[key_of(item)]
-                    self.watched[kind] = items
-            # The API server ends a watch now and then, or finds its version too old.
-            version = self.fetch(kind)
+            with contextlib.suppress(OSError, HTTPException):
+                self.follow(kind, version)
+            time.sleep(WATCH_PAUSE_SECONDS)
+            with contextlib.suppress(OSError, HTTPException):
+                version = self.fetch(kind)
+
+    def follow(self, kind: str, version: str) -> None:
+        with self.open("GET", f"{path(kind)}?watch=true&resourceVersion={version}") as lines:
+            for event in map(json.loads, lines):
+                if event["type"] == "ERROR":
+                    return
+                item = event["object"]
+                # Readers keep the dictionary that they got, so it must not change.
+                items = {**self.watched[kind], key_of(item): item}
+                if event["type"] == "DELETED":
+                    del items[key_of(item)]
+                self.watched[kind] = items
+                if listener := self.listeners.get(kind):
+                    listener(item)
 
 
 def key_of(item: Object) -> tuple[str, str]:

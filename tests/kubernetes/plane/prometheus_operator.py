@@ -4,15 +4,17 @@ Debian's Prometheus cannot discover pods, so the targets come as files.
 """
 
 import base64
+import contextlib
 import hashlib
 import json
 import time
+import urllib.error
 from collections.abc import Iterator
 
 from .api import Api, Object, path, port_number, selects
-from .network import allows
+from .policies import allows
 
-IMAGE = "quay.io/prometheus/prometheus"
+IMAGE = "prometheus:3"
 MOUNT = "/etc/prometheus"
 KINDS = {
     "serviceMonitor": "servicemonitors",
@@ -38,6 +40,8 @@ def run(api: Api) -> None:
                 api.apply("secrets", prometheus.secret(files))
                 api.apply("statefulsets", prometheus.stateful_set(files))
                 applied[resource["metadata"]["uid"]] = files
+            else:
+                prometheus.refresh_pod(files)
         time.sleep(PAUSE_SECONDS)
 
 
@@ -134,6 +138,16 @@ class Prometheus:
     def may_watch(self, namespace: str, kinds: list[str]) -> bool:
         user = f"system:serviceaccount:{self.namespace}:{self.spec['serviceAccountName']}"
         return all(is_allowed(self.api, user, namespace, kind) for kind in kinds)
+
+    def refresh_pod(self, files: dict[str, str]) -> None:
+        """A kubelet updates a pod's files at once if the pod changes, and else within a minute."""
+        pod = self.api.get("pods", self.namespace, self.pod)
+        checksum = hashlib.sha256(json.dumps(files).encode()).hexdigest()
+        if pod and pod["metadata"]["annotations"].get("files") != checksum:
+            change = {"metadata": {"annotations": {"files": checksum}}}
+            # The pod may be gone.
+            with contextlib.suppress(urllib.error.HTTPError):
+                self.api.call("PATCH", path("pods", self.namespace, self.pod), change)
 
     def secret(self, files: dict[str, str]) -> Object:
         data = {name: base64.b64encode(text.encode()).decode() for name, text in files.items()}

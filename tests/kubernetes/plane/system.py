@@ -1,19 +1,22 @@
 """Commands, background threads and waiting."""
 
+import contextlib
+import os
 import pathlib
 import subprocess
 import threading
 import time
 import traceback
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from typing import TypeVar
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[3]
-# A file system in memory covers this folder, in the test's own mount namespace.
-FOLDER = pathlib.Path("/media")
+# `cluster in` sets the variable.
+FOLDER = pathlib.Path(os.environ.get("CLUSTER_DIR", "/nonexistent"))
 LOGS = FOLDER / "logs"
-COMMAND_SECONDS_MAX = 300
-WAIT_SECONDS_MAX = 120
+COMMAND_SECONDS_MAX = 900
+# A kubelet can take 90 seconds to deliver a changed Secret.
+WAIT_SECONDS_MAX = 300
 
 Result = TypeVar("Result")
 
@@ -72,9 +75,13 @@ def wait(
     raise AssertionError(f"waited in vain until {what}{reason}")
 
 
-def put(path: pathlib.Path, text: str) -> None:
-    """Replaces a file at once, so that no reader sees half of it."""
-    path.parent.mkdir(parents=True, exist_ok=True)
-    new = path.with_name(f".{path.name}.new")
-    new.write_text(text)
-    new.replace(path)
+@contextlib.contextmanager
+def running(command: str) -> Generator[None, None, None]:
+    """Runs a program in the background meanwhile."""
+    with (LOGS / "programs").open("a") as log:
+        process = subprocess.Popen(["bash", "-c", f"exec {command}"], stdout=log, stderr=log)
+    try:
+        yield
+    finally:
+        process.kill()
+        process.wait()
