@@ -7,8 +7,9 @@ use std::sync::Arc;
 use proto::NodeId;
 use serde::{Deserialize, Serialize};
 
+use crate::arrival::Arrival;
 use crate::lease::Lease;
-use crate::state::{ClusterState, MemberState, Role};
+use crate::state::{ClusterState, Hashring, MemberState, Role};
 
 #[cfg(test)]
 mod tests;
@@ -40,6 +41,8 @@ pub struct Faults {
     /// How far its clock is ahead of cluster time; 0 unless that is too far.
     clock_offset_ms: i64,
     shortages: Shortages,
+    /// Missing from releases up to 0.6.
+    is_unready: bool,
 }
 
 impl Faults {
@@ -55,6 +58,8 @@ pub(crate) struct Reports {
     broken: BTreeMap<NodeId, String>,
     lacks_replicas: bool,
     pub shortages: Shortages,
+    pub is_unready: bool,
+    pub arrival: Arrival,
     /// From the responses to heartbeats, while this node leads.
     pub heard: BTreeMap<NodeId, Faults>,
     /// From the leader's last heartbeat.
@@ -88,6 +93,7 @@ impl Reports {
             lacks_replicas: self.lacks_replicas,
             clock_offset_ms: if lease.is_clock_skewed() { lease.clock_offset_ms() } else { 0 },
             shortages: self.shortages,
+            is_unready: self.is_unready,
         }
     }
 
@@ -127,14 +133,19 @@ pub(crate) fn lacks_replicas(
     let receives = matches!(service_of(state, own), Service::Hashring(_));
     state.hashrings.values().filter(|ring| state.has_tenants(ring)).any(|ring| {
         let [with_all, with_reached] = [live, &reached].map(|up| {
-            let missing = state.replicas(ring).map(|(id, _)| id).filter(|id| !up.contains(id));
-            let can_read = state.read_domains().count(missing) < ring.read_copies() as usize;
-            let writable =
-                state.write_domains(ring).count(&state.writable(ring) & &(up - full_disks));
-            (can_read, receives && writable >= ring.write_copies() as usize)
+            (can_read(state, ring, up), receives && can_write(state, ring, &(up - full_disks)))
         });
         with_all != with_reached
     })
+}
+
+fn can_read(state: &ClusterState, ring: &Hashring, up: &BTreeSet<NodeId>) -> bool {
+    let missing = state.replicas(ring).map(|(id, _)| id).filter(|id| !up.contains(id));
+    state.read_domains().count(missing) < ring.read_copies() as usize
+}
+
+fn can_write(state: &ClusterState, ring: &Hashring, up: &BTreeSet<NodeId>) -> bool {
+    state.write_domains(ring).count(&state.writable(ring) & up) >= ring.write_copies() as usize
 }
 
 /// Which clients a node serves.
@@ -212,6 +223,32 @@ impl Health {
         })
     }
 
+    /// The live nodes that are ready. None without a lease.
+    pub fn ready(&self) -> BTreeSet<NodeId> {
+        let live = self.live.iter().flat_map(|live| live.iter().copied());
+        live.filter(|id| self.faults.get(id).is_none_or(|faults| !faults.is_unready)).collect()
+    }
+
+    /// Whether other nodes that are ready serve this node's clients in full.
+    pub fn serves_without_this_node(&self) -> bool {
+        let mut others = self.ready();
+        others.remove(&self.own);
+        match service_of(&self.state, self.own) {
+            Service::Hashring(name) => self.state.hashrings.get(name).is_some_and(|ring| {
+                can_read(&self.state, ring, &others) && can_write(&self.state, ring, &others)
+            }),
+            own @ (Service::Queries | Service::None) => {
+                others.iter().any(|id| service_of(&self.state, *id) == own)
+            }
+        }
+    }
+
+    /// The nodes that report a broken link to this one.
+    pub(crate) fn missing_this_node(&self) -> BTreeSet<NodeId> {
+        let missing = self.faults.iter().filter(|(_, it)| it.unreachable.contains(&self.own));
+        missing.map(|(id, _)| *id).collect()
+    }
+
     /// The names of the nodes that this one should be able to reach, and cannot.
     pub fn unreachable(&self) -> Vec<String> {
         self.broken.keys().map(|id| self.state.name_of(*id)).collect()
@@ -248,11 +285,12 @@ impl Health {
         for (id, member) in &self.state.members {
             let name = &member.name;
             let is_down = self.live.as_ref().is_some_and(|live| !live.contains(id));
+            let faults = self.faults.get(id).map(|faults| self.warnings_of(*id, faults));
             if is_down && matches!(member.state, MemberState::Joining | MemberState::Active) {
                 let leader = self.leader.map(|id| self.state.name_of(id) + " ").unwrap_or_default();
                 all.push(format!("{name} is down, or the leader {leader}cannot reach {name}"));
-            } else if let Some(faults) = self.faults.get(id).filter(|it| !it.is_empty()) {
-                all.extend(self.warnings_of(*id, faults));
+            } else if let Some(warnings) = faults.filter(|it| !it.is_empty()) {
+                all.extend(warnings);
             } else if self.unsteady.contains(id) {
                 all.push(format!(
                     "{name} is down at times, or its link is, so other nodes evaluate its rules"

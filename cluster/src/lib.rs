@@ -15,6 +15,7 @@
 //! Deliberately absent: samples, actors, HTTP, DNS. Only `raft` uses openraft, and only
 //! `kv::sled_store` uses sled.
 
+mod arrival;
 mod balancing;
 mod bootstrap;
 mod channels;

@@ -25,6 +25,7 @@ pub(crate) struct Links {
 #[derive(Debug, Default)]
 struct Link {
     probed_in: u64,
+    has_worked: bool,
     failing: Option<Failing>,
 }
 
@@ -62,6 +63,7 @@ impl Links {
     ) {
         let Some(link) = self.all.get_mut(&node) else { return };
         let Err(error) = outcome else {
+            link.has_worked = true;
             link.failing.take_if(|failing| {
                 failing.successes += 1;
                 failing.successes >= OUTCOMES_MIN
@@ -74,6 +76,11 @@ impl Links {
         let is_broken =
             failures >= OUTCOMES_MIN && since.elapsed() >= heartbeat * BROKEN_AFTER_HEARTBEATS;
         link.failing = Some(Failing { since, failures, successes: 0, is_broken, error });
+    }
+
+    /// Whether the link has worked, and has not failed lately.
+    pub(crate) fn is_steady(&self, node: NodeId) -> bool {
+        self.all.get(&node).is_some_and(|link| link.has_worked && link.failing.is_none())
     }
 
     /// The nodes that this one cannot reach, each with the last error.

@@ -102,6 +102,9 @@ impl RaftService {
         let caller = identity.check_caller(header)?;
         let question = wire::decode(&message.payload)?;
         if let Discover::Probe(padding) = &question {
+            if !padding.is_empty() && self.raft().state().members.contains_key(&caller) {
+                self.membership.reports.lock().arrival.reached_by.insert(caller);
+            }
             return self.answer(padding);
         }
         let promised = self.answer_discover(caller, question).await?;

@@ -210,7 +210,8 @@ pub enum Discover {
     /// Asks a node for its promise to be a founder.
     Promise(Promise),
     /// Checks the link to a member, which sends the padding back. Releases up to 0.4 call it
-    /// unreadable, which also shows that the link works.
+    /// unreadable, which also shows that the link works. It has padding only on the connection for
+    /// samples and queries.
     Probe(String),
 }
 

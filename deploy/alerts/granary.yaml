@@ -716,3 +716,23 @@ groups:
             {{ $labels.instance }} rejected a rule file or an Alertmanager configuration, and still
             uses the previous one. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granaryrulefilesinvalid
+
+      # Only the node that follows the objects has these two metrics, and a restart changes it.
+      - alert: GranaryRuleObjectRefused
+        expr: max by (namespace, job, tenant) (max_over_time(granary_rule_objects_refused[2m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value }} PrometheusRule objects of tenant {{ $labels.tenant }} are refused, so their
+            changes have no effect. `granary rules ls` shows the reasons.
+          runbook_url: https://example.org/granary/runbooks#granaryruleobjectrefused
+
+      - alert: GranaryRuleObjectsUnreadable
+        expr: max by (namespace, job) (granary_rule_objects_failing_seconds) >= 300
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The PrometheusRule objects have been unreadable for {{ $value | humanizeDuration }}.
+            Their rules still run, but changes have no effect.
+          runbook_url: https://example.org/granary/runbooks#granaryruleobjectsunreadable

@@ -1097,6 +1097,38 @@ tests:
               instance="2"}
             value: 1
 
+  - name: GranaryRuleObjectRefused
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x60'}
+      - {series: 'granary_rule_objects_refused{instance="0",tenant="a"}', values: '_x10 1x3 stale'}
+      - {series: 'granary_rule_objects_refused{instance="1",tenant="a"}', values: '_x15 1x40'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryRuleObjectRefused",alertstate="firing",severity="warning",
+              tenant="a"}
+            value: 1
+
+  - name: GranaryRuleObjectsUnreadable
+    interval: 1m
+    input_series:
+      - {series: 'granary_ready{instance="0"}', values: '1x60'}
+      - {series: 'granary_rule_objects_failing_seconds{instance="0"}', values: '0x9 0+60x50'}
+      - {series: 'granary_rule_objects_failing_seconds{instance="1"}', values: '0x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="GranaryRuleObjectsUnreadable",alertstate="firing",
+              severity="warning"}
+            value: 1
+
   - name: GranaryAlertsUndelivered
     interval: 1m
     input_series:

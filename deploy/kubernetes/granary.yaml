@@ -158,6 +158,7 @@ spec:
   replicas: 3
   # A node cannot become ready on its own, so the pods must start together.
   podManagementPolicy: Parallel
+  minReadySeconds: 10
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels:
@@ -246,6 +247,8 @@ spec:
                   name: "granary-bucket"
                   key: "bucket.yml"
                   optional: true
+            # For imports and backfills that run in the pod. An emptyDir would hinder `kubectl drain`.
+            - {name: TMPDIR, value: /var/lib/granary}
           ports:
             - {name: grpc, containerPort: 10901}
             - {name: http, containerPort: 10902}
@@ -261,6 +264,8 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+            # A node that hangs has no use for the time of a drain.
+            terminationGracePeriodSeconds: 20
           lifecycle:
             # Drains the node on a scale-down. Otherwise it waits for the last writes, which
             # still arrive for a moment after the pod has left the Service.

@@ -27,6 +27,7 @@ mod connection;
 mod dns;
 mod handshake;
 mod hosts;
+mod kubernetes;
 mod loaded;
 mod os;
 mod outside;
@@ -40,6 +41,7 @@ pub use alertmanager::{Alertmanager, Alertmanagers, PostError};
 pub(crate) use allocator::watch_memory;
 pub use clients::{ClientTls, Clients};
 pub use connection::{Connection, GrpcListener, Incoming, Origin, Socket};
+pub use kubernetes::{Kubernetes, KubernetesBody};
 pub use loaded::LoadedFiles;
 pub use os::{SystemClock, wall_clock_ms};
 pub use outside::StoreAddress;
@@ -61,6 +63,13 @@ pub trait Listen: Send + Sync {
     /// network that has no TLS.
     fn connect_to_store(&self, store: &StoreAddress, nodes: &dyn Dial) -> Result<Channel, String> {
         nodes.channel(&store.address).map_err(|error| error.to_string())
+    }
+    /// The API server of the Kubernetes cluster that this node runs in.
+    ///
+    /// # Errors
+    /// The node does not run in a pod.
+    fn kubernetes(&self) -> Result<Arc<dyn Kubernetes>, String> {
+        Ok(Arc::new(kubernetes::OwnCluster::open()?))
     }
     /// Listens for HTTP.
     async fn http(&self, address: SocketAddr) -> std::io::Result<Arc<dyn HttpListener>>;

@@ -304,6 +304,10 @@ metrics! {
     rule_groups_unsent: Gauge = plain("granary_rule_groups_unsent", "Groups whose alerts fire, and have no Alertmanager");
     rule_files_valid: Gauge =
         plain("granary_rule_files_valid", "0 while this node's rule files are broken or refused");
+    rule_objects_refused: Family<TenantLabels, Gauge> =
+        plain("granary_rule_objects_refused", "PrometheusRule objects whose newest version is not in effect");
+    rule_objects_failing_seconds: Gauge =
+        whole_seconds("granary_rule_objects_failing", "For how long the PrometheusRule objects cannot be read");
     alertmanager_files_valid: Gauge = plain(
         "granary_alertmanager_files_valid",
         "0 while a file of this node's Alertmanagers is broken"

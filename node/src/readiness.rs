@@ -1,8 +1,10 @@
 //! Whether the node may serve.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::RwLock;
+use storage::head::{Head, MemoryUse};
 
 /// The readiness that `/-/ready` reports.
 #[derive(Debug)]
@@ -11,13 +13,27 @@ pub struct Readiness {
     reason: RwLock<Option<String>>,
     stopping: AtomicBool,
     closed: AtomicBool,
+    head: OnceLock<Weak<Head>>,
 }
 
 impl Readiness {
     /// Not ready, for this reason.
     pub fn starting(reason: &str) -> Readiness {
-        let reason = RwLock::new(Some(reason.to_owned()));
-        Readiness { reason, stopping: AtomicBool::new(false), closed: AtomicBool::new(false) }
+        Readiness {
+            reason: RwLock::new(Some(reason.to_owned())),
+            stopping: AtomicBool::new(false),
+            closed: AtomicBool::new(false),
+            head: OnceLock::new(),
+        }
+    }
+
+    /// Makes the first readiness depend on the memory of this head.
+    pub(crate) fn watch_head(&self, head: &Arc<Head>) {
+        self.head.get_or_init(|| Arc::downgrade(head));
+    }
+
+    pub(crate) fn head_memory(&self) -> Option<MemoryUse> {
+        Some(self.head.get()?.upgrade()?.memory())
     }
 
     /// Makes the node unready for good, since it is stopping.

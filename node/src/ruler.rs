@@ -5,7 +5,8 @@
 //!
 //! `assignment` starts and ends a `runner` for each group, which asks its `source` and hands its
 //! results to `results`. Runners show their state on the `board`, which `notifier` and `status`
-//! read. `reporting` tells the cluster of this node and its files.
+//! read. `reporting` tells the cluster of this node and its files, and `objects` of the
+//! PrometheusRule objects.
 //!
 //! A runner follows its `schedule`, which begins with a `takeover`. It retries `deferred` rules in
 //! the background, and leaves the series of removed rules to `endings`. `waits` decides how long a
@@ -21,9 +22,10 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use tokio::time::timeout;
 
 use self::board::Board;
+use self::objects::ObjectsView;
 use self::source::Turns;
-use crate::config::{Config, NodeConfig, RulesConfig, millis};
-use crate::env::Env;
+use crate::config::{Config, NodeConfig, RuleObjectsConfig, RulesConfig, millis};
+use crate::env::{Env, Kubernetes};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
 use crate::read::Querier;
@@ -43,6 +45,7 @@ mod handed_over;
 mod links;
 mod missed;
 mod notifier;
+pub(crate) mod objects;
 mod readers;
 mod reporting;
 mod results;
@@ -62,6 +65,10 @@ pub(crate) struct Ruler {
     cluster: Cluster,
     env: Env,
     config: RulesConfig,
+    objects_config: RuleObjectsConfig,
+    /// `None` without `--rules.kubernetes`.
+    kubernetes: Option<Arc<dyn Kubernetes>>,
+    objects: ObjectsView,
     node_name: String,
     accept_age_ms: i64,
     /// `--rules.tenant-federation`.
@@ -86,6 +93,7 @@ pub(crate) struct RulerParts {
     pub querier: Querier,
     pub ingester: Option<Arc<Ingester>>,
     pub readiness: Arc<Readiness>,
+    pub kubernetes: Option<Arc<dyn Kubernetes>>,
 }
 
 /// Queries of rules that run at the same time.
@@ -105,6 +113,9 @@ impl Ruler {
             cluster: parts.cluster,
             env: env.clone(),
             config: config.rules.clone(),
+            objects_config: config.rule_objects.clone(),
+            kubernetes: parts.kubernetes,
+            objects: ObjectsView::default(),
             node_name: config.node_name.clone(),
             accept_age_ms: millis(config.receive.accept_age),
             is_federated: config.federates_rules,
@@ -141,6 +152,7 @@ impl Ruler {
             biased;
             _ = stop.wait_for(|is_told| *is_told) => {}
             () = self.keep_reporting() => {}
+            () = self.keep_objects() => {}
             () = self.keep_notifying() => {}
             () = self.keep_assigning() => {}
             () = self.keep_ending() => {}

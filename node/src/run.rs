@@ -17,9 +17,9 @@ use crate::actors::root::Actors;
 use crate::actors::{Services, Times, cut, replication, settings};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket};
-use crate::config::{Config, NodeConfig, millis, retention_ms};
+use crate::config::{Config, NodeConfig, RuleObjectsConfig, millis, retention_ms};
 use crate::damage::JournalDamage;
-use crate::env::{Env, GrpcListener, Incoming, LoadedFiles, Reloads, run_blocking};
+use crate::env::{Env, GrpcListener, Incoming, Kubernetes, LoadedFiles, Reloads, run_blocking};
 use crate::error::NodeError;
 use crate::http::guard::Guard;
 use crate::http::serving::{HttpListener, HttpServing};
@@ -115,6 +115,9 @@ impl Node {
         endpoints: Arc<EndpointsFile>,
     ) -> Result<Node, NodeError> {
         let listen = env.listen.clone();
+        let kubernetes = config.rule_objects.is_enabled.then(|| listen.kubernetes()).transpose();
+        let kubernetes =
+            kubernetes.map_err(|why| NodeError::Config(format!("--rules.kubernetes: {why}")))?;
         let address = config.http_address;
         let http = listen.http(address).await.map_err(refused(address, "--http-address"))?;
         let address = config.grpc_address;
@@ -130,7 +133,7 @@ impl Node {
         let GrpcListener { address: grpc_address, incoming } = grpc;
         let listeners = Listeners { http, grpc_address, write };
         let progress = ReplayProgress::default();
-        let start = Start { reloads, ..Start::new(config, env, listeners) };
+        let start = Start { reloads, kubernetes, ..Start::new(config, env, listeners) };
         let mut early = start.serve_starting(&progress)?;
         let started = start.run(incoming, thanos, endpoints, progress, &mut early).await;
         stop_all(&mut early).await;
@@ -188,6 +191,7 @@ impl Node {
     /// Finishes what is in flight, syncs, and stops. The node stays in its ring.
     pub async fn stop(self, grace: Duration) {
         self.readiness.stop();
+        self.cluster.report_readiness(false);
         if let Some(ingester) = &self.ingester {
             ingester.finish_standbys().await;
         }
@@ -214,10 +218,14 @@ fn refused(address: SocketAddr, flag: &'static str) -> impl FnOnce(std::io::Erro
 }
 
 /// Tells the cluster which files this node has read, whenever they change.
-async fn report_files(mut loaded: watch::Receiver<LoadedFiles>, cluster: Cluster) {
+async fn report_files(
+    mut loaded: watch::Receiver<LoadedFiles>,
+    objects: RuleObjectsConfig,
+    cluster: Cluster,
+) {
     loop {
-        let hashes = loaded.borrow_and_update().hashes.clone();
-        cluster.report_files(hashes);
+        let files = loaded.borrow_and_update().clone();
+        cluster.report_files(files.with_rule_objects(&objects).hashes);
         if loaded.changed().await.is_err() {
             return;
         }
@@ -233,6 +241,7 @@ struct Start {
     readiness: Arc<Readiness>,
     guard: Arc<Guard>,
     reloads: Option<Reloads>,
+    kubernetes: Option<Arc<dyn Kubernetes>>,
 }
 
 impl Start {
@@ -249,7 +258,7 @@ impl Start {
             started_ms: env.clock.now_ms(),
             slow: config.slow_query,
         });
-        Start { config, env, listeners, metrics, readiness, guard, reloads: None }
+        Start { config, env, listeners, metrics, readiness, guard, reloads: None, kubernetes: None }
     }
 
     async fn run(
@@ -272,6 +281,7 @@ impl Start {
         let bucket = open_bucket(&self.config, &self.env)?;
         let bucket = bucket.map(|bucket| bucket.counted(self.metrics.clone()));
         let cluster = self.open_cluster(grpc_address, http_address, bucket.as_ref()).await?;
+        cluster.report_readiness(false);
         snapshot::check_start(&self.config, &self.env, cluster.is_new()).await?;
         self.guard.follow(cluster.clone());
         let endpoints =
@@ -286,9 +296,11 @@ impl Start {
         let restarts = Arc::new(Restarts::new(&cluster, self.env.clock.now_ms()));
         let peer_service = Arc::new(PeerService::new(cluster.clone()).telling(restarts.clone()));
         let links = Links::open(incoming, &cluster, peer_service.clone());
-        tokio::spawn(report_files(self.env.loaded.clone(), cluster.clone()));
+        let objects = self.config.rule_objects.clone();
+        tokio::spawn(report_files(self.env.loaded.clone(), objects, cluster.clone()));
         self.record_lost_head(&cluster).await?;
         let head = self.open_head(progress).await?;
+        self.readiness.watch_head(&head);
         let (fatal_sender, fatal) = mpsc::unbounded_channel();
         let blocks = Blocks::open(&self.config, &self.env, &cluster, bucket).await?;
         blocks.set_packing(self.config.packing);

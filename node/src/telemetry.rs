@@ -16,6 +16,7 @@ use tracing::field::Field;
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
 use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::MakeWriter;
 use tracing_subscriber::fmt::time::SystemTime;
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::util::SubscriberInitExt;
@@ -51,8 +52,16 @@ impl<S: Subscriber> Layer<S> for QuietStop {
 
 /// Starts logging for the whole process. A second call does nothing and returns false.
 pub fn start(config: &LogConfig) -> bool {
+    start_with(config, std::io::stderr)
+}
+
+/// Like [`start`], but writes somewhere else.
+pub(crate) fn start_with(
+    config: &LogConfig,
+    writer: impl for<'w> MakeWriter<'w> + Send + Sync + 'static,
+) -> bool {
     let layer = tracing_subscriber::fmt::layer()
-        .with_writer(std::io::stderr)
+        .with_writer(writer)
         .with_ansi(false)
         .fmt_fields(Fields(config.format))
         .event_format(Line { format: config.format, clock: SystemTime });

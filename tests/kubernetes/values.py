@@ -117,6 +117,12 @@ WRONG = {
     "rules.tenants.a.groups[0].name=a": "Give each file a name",
     "rules.tenants.a.b/c=groups: []": "Rename it",
     "rules.tenants.a.node=node.yml": "use --set-file=rules.tenants.a.node=FILE",
+    "rules.objects.selector.matchLabels.a=b": "Write it as for kubectl",
+    "rules.objects.namespaces={monitoring}": "Write it as {NAMESPACE: TENANT}",
+    "rules.objects.namespaces.Team=a": "or a glob such as team-*",
+    "rules.objects.namespaces.a={namespace}": "Put it in quotes",
+    "rules.objects.namespaces.a=team-*": "the name of one tenant",
+    "extraArgs={--rules.kubernetes}": "use the value rules.objects.enabled",
     "rules.evalInterval=30": "such as 30s",
     "rules.evalInterval=1s": "Use at least 5s",
     "rules.queryUrl=granary.example.org": "Use a URL",
@@ -500,6 +506,25 @@ class Rules(unittest.TestCase):
         self.assertEqual(args_of(objects), expected)
         self.assertEqual(args_of(objects, "-query"), expected)
         self.assertEqual(args_of(objects, "-hard"), [*expected, "--log.level=debug"])
+
+    def test_one_value_turns_on_the_objects(self):
+        def roles(objects):
+            return [item["rules"] for key, item in objects.items() if key[0] == "ClusterRole"]
+
+        chosen = """selector: "a in (b,c)", namespaces: {"*": "{namespace}", x: "", z: null}"""
+        off = render(f"rules: {{objects: {{{chosen}}}}}")
+        self.assertEqual((args_of(off), roles(off)), (["node"], []))
+        on = render(f"rules: {{objects: {{enabled: true, {chosen}}}}}")
+        expected = [
+            "node",
+            "--rules.kubernetes",
+            "--rules.kubernetes-selector=a in (b,c)",
+            "--rules.kubernetes-namespace=*={namespace}",
+            "--rules.kubernetes-namespace=x=",
+        ]
+        self.assertEqual(args_of(on), expected)
+        verbs = {rule["resources"][0]: rule["verbs"] for rule in roles(on)[0]}
+        self.assertEqual(verbs, {"prometheusrules": ["list", "watch"], "events": ["create"]})
 
     def test_the_secret_of_alertmanagers_is_where_the_flag_points(self):
         objects = render("alertmanagers: {existingSecret: mine, key: am.yml}")

@@ -26,8 +26,12 @@ pub async fn run(membership: Arc<Membership>) {
         tokio::time::sleep(heartbeat).await;
         let began = Instant::now();
         let due = links.next_round(&expected(&membership));
-        let outcomes = join_all(due.iter().map(|node| probe(&membership, *node))).await;
+        let probes = due.iter().map(|node| probe(&membership, *node, links.is_steady(*node)));
+        let outcomes = join_all(probes).await;
         for (node, outcome) in due.into_iter().zip(outcomes) {
+            if outcome.is_ok() {
+                membership.reports.lock().arrival.reached.insert(node);
+            }
             links.record(node, began, outcome, heartbeat);
         }
         publish(&membership, links.broken());
@@ -42,13 +46,26 @@ fn expected(membership: &Membership) -> BTreeSet<NodeId> {
     others.filter(|id| live.as_ref().map_or(!state.is_lost(*id), |it| it.contains(id))).collect()
 }
 
-async fn probe(membership: &Membership, node: NodeId) -> Result<(), String> {
+async fn probe(membership: &Membership, node: NodeId, is_steady: bool) -> Result<(), String> {
+    // The node may have a new address. The connection for votes looks it up separately, and may
+    // get the old one from another DNS cache, so it must work before the next election.
+    if !is_steady {
+        call(membership, node, Method::Discover, 0).await?;
+    }
+    call(membership, node, Method::Probe, PADDING_BYTES).await
+}
+
+async fn call(
+    membership: &Membership,
+    node: NodeId,
+    method: Method,
+    padding_bytes: usize,
+) -> Result<(), String> {
     let state = membership.raft.state();
     let Some(address) = state.address_of(node) else { return Ok(()) };
-    let question = Discover::Probe(" ".repeat(PADDING_BYTES));
+    let question = Discover::Probe(" ".repeat(padding_bytes));
     let deadline = 2 * membership.options.timings.discover_deadline;
-    let call =
-        membership.peers.call::<_, String>(Method::Probe, node, address, &question, deadline);
+    let call = membership.peers.call::<_, String>(method, node, address, &question, deadline);
     match call.await {
         Err(status) if status.code() != Code::InvalidArgument => {
             Err(io_error(&status).map_or_else(|| status.message().to_owned(), ToString::to_string))

@@ -64,6 +64,10 @@ credentials:
 # Fail if an existingSecret is missing. Disable this if the same release creates that Secret.
 verifySecrets: true
 
+# A rollout waits until a new pod has been ready for this long, so that one that crashes soon after
+# its start is the only one.
+minReadySeconds: 10
+
 # Refuse an upgrade that would stop a pod while another one is not ready, or that a required spread
 # would leave pending. Disable this for a single upgrade if the pods need that upgrade to recover.
 verifyPodsReady: true
@@ -86,6 +90,17 @@ rules:
   #           rules: [{alert: TargetDown, expr: up == 0, for: 5m}]
   #   # This tenant has no rules yet. Adding its first rules does not restart the pods.
   #   b: {}
+  # Evaluate the PrometheusRule objects of the Kubernetes cluster. This adds a ClusterRole that may
+  # read them and create events. See docs/how-to/rules-from-kubernetes.md.
+  objects:
+    enabled: false
+    # A label selector as for kubectl, such as release=kube-prometheus-stack. Empty selects all.
+    selector: ""
+    # The tenant that each namespace feeds. Other namespaces are ignored. If this is empty, each
+    # namespace feeds the tenant with its name.
+    namespaces: {}
+    #   monitoring: cluster
+    #   "team-*": "{namespace}"
   # The evaluation interval of groups that do not set one. Defaults to 1m.
   evalInterval: ""
   # The external URL of the web UI, for the links in alerts.

@@ -8,9 +8,11 @@ use std::time::Duration;
 use cluster::{Cluster, ClusterState, MemberState};
 use proto::NodeId;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use storage::head::MemoryUse;
 
 use crate::blocks::Blocks;
 use crate::blocks::listings::Listings;
+use crate::config::value::size_text;
 use crate::readiness::Readiness;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::write::outcome::SUSPENDED;
@@ -162,12 +164,24 @@ fn unfinished_step(cluster: &Cluster) -> Option<String> {
     }
 }
 
+/// The text has no current size, because each new one would be logged.
+fn lack_of_memory(head: MemoryUse) -> Option<String> {
+    head.is_closed().then(|| {
+        format!(
+            "it has too little memory: its series fill --head.bytes-max={}, which defaults to half \
+             of the memory limit. Raise the limit",
+            size_text(head.bytes_max)
+        )
+    })
+}
+
 impl State {
     fn check(&mut self) {
         if self.arguments.readiness.is_stopping() {
             return;
         }
-        let obstacle = self.obstacle();
+        let obstacle = self.obstacle().or_else(|| self.hold());
+        self.arguments.cluster.report_readiness(obstacle.is_none());
         match &obstacle {
             None => {
                 self.has_been_ready = true;
@@ -249,6 +263,16 @@ impl State {
         let ring = self.arguments.hashring.as_ref()?;
         let table = state.hashrings.get(ring).is_some_and(|r| r.has_table());
         (!table).then(|| format!("hashring {ring:?} has no shard table yet"))
+    }
+
+    /// Why a node that could serve must not let a rollout stop the next one yet. It is held back
+    /// only while others serve its clients, so a single node and a whole cluster still start.
+    fn hold(&self) -> Option<String> {
+        let Arguments { cluster, readiness, .. } = &self.arguments;
+        if self.has_been_ready || !cluster.health().serves_without_this_node() {
+            return None;
+        }
+        readiness.head_memory().and_then(lack_of_memory).or_else(|| cluster.why_unreached())
     }
 
     fn report_liveness(&mut self) {

@@ -3,7 +3,7 @@
 use std::io::{IsTerminal, Write};
 use std::path::Path;
 
-use clap::ArgMatches;
+use clap::{Arg, ArgMatches};
 use query::functions::rfc3339;
 use serde::Deserialize;
 use storage::block::BlockMeta;
@@ -227,14 +227,40 @@ fn cells(meta: &BlockMeta) -> [String; 7] {
     ]
 }
 
-/// Opens the bucket that the flag's file names.
+/// The flag of the commands that open a bucket. They read the variables of a node, so that they
+/// work in its pod.
+pub(super) fn config_argument() -> Arg {
+    Arg::new("objstore.config-file")
+        .long("objstore.config-file")
+        .value_name("PATH")
+        .env("GRANARY_OBJSTORE_CONFIG_FILE")
+        .help(
+            "File with the bucket's configuration [default: the YAML in $GRANARY_OBJSTORE_CONFIG]",
+        )
+}
+
+/// The bucket's configuration, and the flag or variable that has it.
+pub(super) fn bucket_config(arguments: &ArgMatches) -> Result<(ObjstoreConfig, String), CliError> {
+    let (origin, yaml) = match arguments.get_one::<String>("objstore.config-file") {
+        Some(path) => (
+            format!("--objstore.config-file={path}"),
+            read_file(Path::new(path)).map_err(|error| error.to_string()),
+        ),
+        None => {
+            let variable = "GRANARY_OBJSTORE_CONFIG";
+            let yaml = std::env::var(variable).ok().filter(|yaml| !yaml.is_empty());
+            let missing = format!("--objstore.config-file is required, unless {variable} is set");
+            (variable.to_owned(), Ok(yaml.ok_or(CliError::Usage(missing))?))
+        }
+    };
+    let config = yaml.and_then(|yaml| ObjstoreConfig::parse(&yaml).map_err(|it| it.to_string()));
+    Ok((config.map_err(|error| CliError::Usage(format!("{origin}: {error}")))?, origin))
+}
+
 pub(super) fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
-    let path = arguments.get_one::<String>("objstore.config-file").map_or("", String::as_str);
-    let flag = format!("--objstore.config-file={path}");
-    let usage = |error: String| CliError::Usage(format!("{flag}: {error}"));
-    let yaml = read_file(Path::new(path)).map_err(|error| usage(error.to_string()))?;
-    let config = ObjstoreConfig::parse(&yaml).map_err(|error| usage(error.to_string()))?;
-    let bucket = config.open_existing().map_err(|error| usage(error.to_string()))?;
+    let (config, origin) = bucket_config(arguments)?;
+    let bucket = config.open_existing();
+    let bucket = bucket.map_err(|error| CliError::Usage(format!("{origin}: {error}")))?;
     Ok((bucket, super::runtime()?))
 }
 

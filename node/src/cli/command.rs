@@ -287,11 +287,7 @@ fn bucket() -> Command {
         ))
         .arg(Arg::new("yes").long("yes").action(ArgAction::SetTrue).help("Skip confirmation"))
         .after_long_help(example("  granary bucket own --dry-run"));
-    let config = Arg::new("objstore.config-file")
-        .long("objstore.config-file")
-        .value_name("PATH")
-        .required(true)
-        .help("File with the object storage configuration");
+    let config = super::bucket::config_argument();
     let ls = Command::new("ls")
         .about("List all blocks of a bucket, with times, sizes and labels; needs no node")
         .arg(config.clone())

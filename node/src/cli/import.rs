@@ -23,7 +23,7 @@ use storage::import::{ExportOptions, Importer, Progress, SORT_BYTES, Target, Tex
 use storage::objstore::Bucket;
 
 use super::admin::Question;
-use super::bucket::{open_bucket, warn};
+use super::bucket::{config_argument, open_bucket, warn};
 use super::command::{asks_a_node, example};
 use super::correction::{self, Scope, unchanged};
 use super::grid::printable;
@@ -74,12 +74,7 @@ pub(super) fn command() -> Command {
             .value_name("SYSTEM")
             .value_parser(["mimir", "cortex", "victoriametrics"])
             .help("PATH is a bucket file or directory; for VictoriaMetrics, a URL or an export"),
-        Arg::new("objstore.config-file")
-            .long("objstore.config-file")
-            .value_name("PATH")
-            .env("GRANARY_OBJSTORE_CONFIG_FILE")
-            .required(true)
-            .help("File with the cluster's object storage configuration"),
+        config_argument(),
         Arg::new("tenant")
             .long("tenant")
             .value_name("NAME")

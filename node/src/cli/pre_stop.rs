@@ -3,6 +3,7 @@
 //! SIGTERM does not tell a restart from a scale-down. The StatefulSet does: its `replicas` changes
 //! before its pods are deleted.
 
+use std::fs::File;
 use std::path::Path;
 use std::time::Duration;
 
@@ -14,6 +15,8 @@ use super::CliError;
 use super::admin::{Id, Question};
 use crate::client::kubernetes::{Pod, SERVICE_ACCOUNT};
 use crate::config::value::duration;
+use crate::config::{LogConfig, LogFormat, LogLevel};
+use crate::telemetry;
 
 /// Pause between two looks. A removed node serves nothing, so the pod should end soon after.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -66,6 +69,27 @@ enum Drain {
 }
 
 pub(super) fn run(arguments: &ArgMatches) -> Result<String, CliError> {
+    drain_if_scaled_away(arguments).inspect_err(|error| {
+        if open_log_of_node().is_some() {
+            tracing::error!(%error, "the preStop hook has failed");
+        }
+    })
+}
+
+/// Logs to the container's output, if its first process is the node. The hook's own output reaches
+/// only the log of the kubelet.
+fn open_log_of_node() -> Option<()> {
+    let program = std::fs::read_link("/proc/1/exe").ok()?;
+    std::env::current_exe().ok().filter(|own| *own == program)?;
+    let flags = String::from_utf8(std::fs::read("/proc/1/cmdline").ok()?).ok()?;
+    let is_json = flags.replace('\0', "=").contains("--log.format=json")
+        || std::env::var("GRANARY_LOG_FORMAT").is_ok_and(|format| format == "json");
+    let format = if is_json { LogFormat::Json } else { LogFormat::Logfmt };
+    let output = File::options().append(true).open("/proc/1/fd/2").ok()?;
+    telemetry::start_with(&LogConfig { level: LogLevel::Error, format }, output).then_some(())
+}
+
+fn drain_if_scaled_away(arguments: &ArgMatches) -> Result<String, CliError> {
     let pod = pod_of(arguments)?;
     let delay = arguments.get_one::<String>("delay").map(String::as_str).unwrap_or_default();
     let delay =

@@ -1,21 +1,24 @@
-//! Asks Kubernetes, from inside a pod, for the replicas of its StatefulSet, its zone and its keys.
+//! Asks Kubernetes, from inside a pod, for the replicas of its StatefulSet, its zone and its keys,
+//! and sends the requests about PrometheusRule objects.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use reqwest::{Client, StatusCode};
+use reqwest::header::CONTENT_TYPE;
+use reqwest::{Client, Method, Response, StatusCode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::tls::{Trust, certificates};
-use super::{describe, read_body};
+use super::{describe, read_body, read_error_text};
 use crate::config::{read_bytes, read_file};
 
 /// Where Kubernetes mounts the files of the pod's service account.
 pub(crate) const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Time limit of one request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Requests until it gives up. Each restart of a pod waits for them while the API server is down.
 const ATTEMPTS_MAX: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -50,6 +53,12 @@ struct Machine {
 struct Metadata {
     #[serde(default)]
     labels: BTreeMap<String, String>,
+}
+
+/// The body of an error.
+#[derive(Deserialize)]
+struct Status {
+    message: String,
 }
 
 impl Pod {
@@ -108,7 +117,7 @@ enum Failure {
     Permanent(String),
 }
 
-struct ApiServer {
+pub(crate) struct ApiServer {
     client: Client,
     url: String,
     namespace: String,
@@ -116,7 +125,7 @@ struct ApiServer {
 }
 
 impl ApiServer {
-    fn of_pod(account: &Path) -> Result<ApiServer, String> {
+    pub fn of_pod(account: &Path) -> Result<ApiServer, String> {
         let host = variable("KUBERNETES_SERVICE_HOST")?;
         let host = if host.contains(':') { format!("[{host}]") } else { host };
         let port = variable("KUBERNETES_SERVICE_PORT")?;
@@ -128,6 +137,7 @@ impl ApiServer {
             .no_proxy()
             .redirect(reqwest::redirect::Policy::none())
             .timeout(ANSWER_TIMEOUT)
+            .connect_timeout(CONNECT_TIMEOUT)
             .tls_backend_preconfigured(Trust::Only(ca).config(rustls::ALL_VERSIONS, None)?)
             .build();
         Ok(ApiServer {
@@ -136,6 +146,39 @@ impl ApiServer {
             namespace: namespace.trim().to_owned(),
             token: token.trim().to_owned(),
         })
+    }
+
+    /// Sends one request with a time limit of its own. Any status but 2xx is an error.
+    pub async fn send(
+        &self,
+        method: Method,
+        path: &str,
+        json: String,
+        limit: Duration,
+    ) -> Result<Response, String> {
+        let request = self.client.request(method, format!("{}/{path}", self.url)).timeout(limit);
+        let request = request.bearer_auth(&self.token).header(CONTENT_TYPE, "application/json");
+        let response = request.body(json).send().await;
+        let response = response.map_err(|error| {
+            format!(
+                "cannot reach the API server at {}: {}",
+                self.url,
+                describe(&error.without_url())
+            )
+        })?;
+        let status = response.status();
+        if status.is_success() {
+            return Ok(response);
+        }
+        let text = read_error_text(response).await;
+        let text = match serde_json::from_str::<Status>(&text) {
+            Ok(Status { message }) => message,
+            Err(_) if status == StatusCode::NOT_FOUND => {
+                "the resource definitions of the Prometheus Operator are not installed".to_owned()
+            }
+            Err(_) => text,
+        };
+        Err(format!("the API server answers {status}: {text}"))
     }
 
     /// An object, or `None` if it does not exist. `needs` names the permission for that.

@@ -8,9 +8,10 @@ use proto::TenantName;
 use reqwest::Url;
 
 use super::error::{ConfigError, refuse};
+use super::rule_objects::NamespaceTenant;
 use super::table::DefaultValue::{Text, Unset};
 use super::table::{Kind, Section, Setting};
-use super::value::{Reason, duration, duration_text, not_empty, path, path_text, tenant};
+use super::value::{Reason, duration, duration_text, not_empty, path, path_text, switch, tenant};
 use super::{MASK, NodeConfig};
 
 /// Rules and alerts.
@@ -126,6 +127,44 @@ pub(super) const RULES: Section = Section {
             get: |config| config.rules.files.iter().map(ToString::to_string).collect(),
         },
         Setting {
+            name: "rules.kubernetes",
+            kind: Kind::Bool,
+            default: Text("false"),
+            example: "true",
+            help: "Evaluate the PrometheusRule objects of the Kubernetes cluster.",
+            more: "The pod needs a ClusterRole that may list and watch prometheusrules, and create \
+                events. Once no node has this flag, their groups are removed.",
+            hidden: false,
+            set: |config, values| values.put(&mut config.rule_objects.is_enabled, switch),
+            get: |config| vec![config.rule_objects.is_enabled.to_string()],
+        },
+        Setting {
+            name: "rules.kubernetes-selector",
+            kind: Kind::Text,
+            default: Unset,
+            example: "release=kube-prometheus-stack",
+            help: "Label selector for the PrometheusRule objects, as for kubectl.",
+            more: "",
+            hidden: false,
+            set: |config, values| values.put(&mut config.rule_objects.selector, not_empty),
+            get: |config| unless_empty(&config.rule_objects.selector),
+        },
+        Setting {
+            name: "rules.kubernetes-namespace",
+            kind: Kind::Names,
+            default: Unset,
+            example: "monitoring=cluster",
+            help: "The tenant that a namespace's objects feed, as NAMESPACE=TENANT; repeatable.",
+            more: "NAMESPACE can be a glob, and TENANT can contain `{namespace}`. A name wins over \
+                a glob, and a longer glob over a shorter one. Other namespaces, and those with an \
+                empty TENANT, are ignored. By default each namespace feeds the tenant with its name.",
+            hidden: false,
+            set: |config, values| {
+                values.put_list(&mut config.rule_objects.namespaces, NamespaceTenant::parse_list)
+            },
+            get: |config| config.rule_objects.namespaces.iter().map(ToString::to_string).collect(),
+        },
+        Setting {
             name: "eval-interval",
             kind: Kind::Duration,
             default: Text("1m"),
@@ -191,7 +230,7 @@ pub(super) const RULES: Section = Section {
             more: "Their author must be able to read all of these tenants. Leave it off if a proxy \
                 sends the rules of several tenants as one user. Rule files do not need it.",
             hidden: false,
-            set: |config, values| values.put(&mut config.federates_rules, super::value::switch),
+            set: |config, values| values.put(&mut config.federates_rules, switch),
             get: |config| vec![config.federates_rules.to_string()],
         },
         Setting {

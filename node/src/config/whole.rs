@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use storage::chunk::Packing;
 
+use super::rule_objects::RuleObjectsConfig;
 use super::table::{self, DefaultValue, Kind, SECTIONS, Surroundings, settings};
 use super::{ConfigError, Effective, Inputs, Layer, MASK, NodeConfig, layers, rules};
 
@@ -56,6 +57,7 @@ pub struct Config {
     pub(crate) endpoints_file: PathBuf,
     /// Whether rule groups that come through the API may read other tenants.
     pub(crate) federates_rules: bool,
+    pub(crate) rule_objects: RuleObjectsConfig,
     /// Whether the paths and the tenant header of Mimir work too.
     pub(crate) accepts_mimir: bool,
 }
@@ -85,6 +87,7 @@ impl Config {
             endpoints_config: String::new(),
             endpoints_file: PathBuf::new(),
             federates_rules: false,
+            rule_objects: RuleObjectsConfig::default(),
             accepts_mimir: false,
         };
         for setting in settings() {
@@ -124,6 +127,10 @@ impl Config {
                  choose a translation_strategy in --receive.otlp-config-file"
                     .to_owned(),
             );
+        }
+        let RuleObjectsConfig { is_enabled, selector, namespaces } = &self.rule_objects;
+        if !is_enabled && !(selector.is_empty() && namespaces.is_empty()) {
+            warnings.push("no PrometheusRule object is read without --rules.kubernetes".to_owned());
         }
         if self.thanos_address.is_some() && self.thanos_labels.is_empty() {
             warnings.push(

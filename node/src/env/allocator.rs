@@ -17,6 +17,10 @@ use tikv_jemalloc_sys::mallctl;
 const TIGHT_PERCENT: u64 = 70;
 /// How long it stays so at least: what took it there may come again.
 const TIGHT_MIN: Duration = Duration::from_secs(10);
+/// From here on the log warns, in percent of the limit. The kernel kills a process without a word.
+const CRITICAL_PERCENT: u64 = 90;
+/// Least time with tight memory between two warnings.
+const WARNING_PAUSE: Duration = Duration::from_secs(600);
 /// The pause between two looks assumes that memory grows by at most this in a millisecond.
 const GROWTH_BYTES_MAX: u64 = 8 << 20;
 const PAUSE_MIN: Duration = Duration::from_millis(10);
@@ -27,7 +31,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(crate) fn watch_memory(limit_bytes: u64) -> io::Result<()> {
     let thread = std::thread::Builder::new().name("memory".to_owned());
     let work = move || {
-        watch(limit_bytes / 100 * TIGHT_PERCENT);
+        watch(limit_bytes);
         tracing::warn!(
             "cannot watch /proc/self/statm: freed memory may take the node past --memory.limit"
         );
@@ -36,7 +40,9 @@ pub(crate) fn watch_memory(limit_bytes: u64) -> io::Result<()> {
 }
 
 /// Returns only if it cannot go on.
-fn watch(tight_bytes: u64) -> Option<()> {
+fn watch(limit_bytes: u64) -> Option<()> {
+    let tight_bytes = limit_bytes / 100 * TIGHT_PERCENT;
+    let mut quiet_for = Duration::ZERO;
     // The file stays open, because a node may run out of descriptors.
     let statm = File::open("/proc/self/statm").ok()?;
     let usual_ms = setting::<isize>(c"arenas.dirty_decay_ms")?;
@@ -48,10 +54,29 @@ fn watch(tight_bytes: u64) -> Option<()> {
         keep_freed_pages(0);
         // If it was only freed memory, the node goes on at full speed.
         while resident_bytes(&statm)? > tight_bytes {
-            std::thread::sleep(TIGHT_MIN);
+            for _ in 0..TIGHT_MIN.as_millis() / PAUSE_MIN.as_millis() {
+                if quiet_for.is_zero() && warn_if_critical(resident_bytes(&statm)?, limit_bytes) {
+                    quiet_for = WARNING_PAUSE;
+                }
+                std::thread::sleep(PAUSE_MIN);
+                quiet_for = quiet_for.saturating_sub(PAUSE_MIN);
+            }
         }
         keep_freed_pages(usual_ms);
     }
+}
+
+fn warn_if_critical(resident_bytes: u64, limit_bytes: u64) -> bool {
+    let is_critical = resident_bytes > limit_bytes / 100 * CRITICAL_PERCENT;
+    if is_critical {
+        tracing::warn!(
+            "the node uses {} MiB of its memory limit of {} MiB, and may be killed for lack of \
+             memory: raise the limit",
+            resident_bytes >> 20,
+            limit_bytes >> 20
+        );
+    }
+    is_critical
 }
 
 /// The second number of `statm` is the count of resident pages.

@@ -7,6 +7,7 @@ use ring::digest::{Context, SHA256};
 use rustls::pki_types::CertificateDer;
 
 use super::{Clients, PeerTls};
+use crate::config::RuleObjectsConfig;
 use crate::tenants::certificate::ends_at;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
@@ -29,6 +30,7 @@ pub struct LoadedFiles {
 }
 
 const LIMITS: &str = "limits";
+const RULE_OBJECTS: &str = "rule-objects";
 
 impl LoadedFiles {
     /// Whether any of these nodes has reported another limits file.
@@ -73,6 +75,18 @@ impl LoadedFiles {
             self.hashes.insert("rules".to_owned(), short_hash(&groups.checksum.to_string()));
         }
         self
+    }
+
+    /// Adds the flags that choose PrometheusRule objects, in the same way.
+    pub(crate) fn with_rule_objects(mut self, config: &RuleObjectsConfig) -> LoadedFiles {
+        let hash = config.fingerprint().map(|text| (RULE_OBJECTS.to_owned(), short_hash(&text)));
+        self.hashes.extend(hash);
+        self
+    }
+
+    /// The hash of those flags; `None` for a node that reads no objects.
+    pub(crate) fn rule_objects_of(hashes: &FileHashes) -> Option<String> {
+        hashes.get(RULE_OBJECTS).cloned()
     }
 
     /// Adds the endpoints. A node without any differs from one with some: its queries lack data.

@@ -1,6 +1,7 @@
 //! The metrics of each tenant's rules.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use proto::TenantName;
 
@@ -46,6 +47,14 @@ impl Metrics {
         for (tenant, count) in counts {
             let Ok(tenant) = TenantName::new(&tenant) else { continue };
             self.rule_groups_behind.get_or_create(&self.tenant_labels(&tenant)).inc_by(count);
+        }
+    }
+
+    pub(crate) fn show_rule_objects(&self, refused: BTreeMap<TenantName, i64>, failing: Duration) {
+        self.rule_objects_failing_seconds.set(failing.as_secs() as i64);
+        self.rule_objects_refused.clear();
+        for (tenant, count) in refused {
+            self.rule_objects_refused.get_or_create(&self.tenant_labels(&tenant)).inc_by(count);
         }
     }
 

@@ -22,6 +22,7 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 
 type Texts = BTreeMap<String, String>;
 
+/// Between nodes, an entry without a name carries only a warning. Older nodes drop such entries.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct GroupStatus {
@@ -85,7 +86,32 @@ pub(crate) struct AlertStatus {
     value: String,
 }
 
+/// The groups of a scope, and the warnings that belong to none of them.
+pub(crate) struct Statuses {
+    pub groups: Vec<GroupStatus>,
+    pub warnings: Vec<String>,
+}
+
 impl GroupStatus {
+    fn of_warning(warning: String) -> GroupStatus {
+        GroupStatus {
+            name: String::new(),
+            file: String::new(),
+            rules: Vec::new(),
+            interval: seconds(0),
+            limit: 0,
+            evaluation_time: 0.0,
+            last_evaluation: String::new(),
+            tenant: String::new(),
+            evaluator: String::new(),
+            data_lag: 0.0,
+            late_labels: Texts::new(),
+            waits_for: String::new(),
+            lacks_alertmanager: false,
+            warning: Some(warning),
+        }
+    }
+
     pub(crate) fn key(&self) -> GroupKey {
         GroupKey {
             tenant: self.tenant.clone(),
@@ -120,7 +146,8 @@ impl Ruler {
                 .unwrap_or_default(),
             ..self.status_of(&entry.shown)
         });
-        serde_json::to_vec(&groups.collect::<Vec<_>>()).expect("all keys are texts")
+        let warnings = self.object_warnings(scope).into_iter().map(GroupStatus::of_warning);
+        serde_json::to_vec(&groups.chain(warnings).collect::<Vec<_>>()).expect("all keys are texts")
     }
 
     /// The agreed groups in order, with what their evaluators have reported.
@@ -129,11 +156,13 @@ impl Ruler {
         state: &ClusterState,
         scope: &TenantScope,
         reports: impl Iterator<Item = &'a [u8]>,
-    ) -> Vec<GroupStatus> {
+    ) -> Statuses {
         let reported = reports
             .flat_map(|json| serde_json::from_slice::<Vec<GroupStatus>>(json).unwrap_or_default());
+        let (warnings, reported) = reported.partition::<Vec<_>, _>(|it| it.name.is_empty());
+        let warnings = warnings.into_iter().filter_map(|entry| entry.warning).collect();
         let mut groups: BTreeMap<GroupKey, GroupStatus> =
-            reported.map(|group| (group.key(), group)).collect();
+            reported.into_iter().map(|group| (group.key(), group)).collect();
         groups.retain(|key, _| state.rules.get(key).is_some());
         let mut parsed = Parsed::default();
         // They keep the groups that `parsed` shares.
@@ -149,7 +178,7 @@ impl Ruler {
                 .entry(definition.key.clone())
                 .or_insert_with(|| self.status_of(&Evaluated::new(Arc::clone(&definition))));
         }
-        groups.into_values().collect()
+        Statuses { groups: groups.into_values().collect(), warnings }
     }
 
     /// Why the rule files of this node are not in effect.

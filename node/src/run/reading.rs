@@ -100,6 +100,7 @@ impl Start {
             querier: self.querier(edges, edges.admission.of_rules(ruler::slots(&self.config))),
             ingester,
             readiness: self.readiness.clone(),
+            kubernetes: self.kubernetes.clone(),
         };
         Ruler::new(&self.config, &self.env, parts)
     }

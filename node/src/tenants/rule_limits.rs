@@ -2,11 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use rules::Group;
 use serde::Deserialize;
 
 use super::by_tenant::ByTenant;
 use super::limits_file::limit;
 use crate::config::yaml::{by_name, count, or_default};
+
+/// Shortest interval of a group that a tenant provides, milliseconds.
+const INTERVAL_MS_MIN: i64 = 5_000;
 
 /// Limits on the rules of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +21,28 @@ pub(crate) struct RuleLimits {
     pub rules_max: usize,
     /// Most results of one evaluation of a rule.
     pub results_max: usize,
+}
+
+impl RuleLimits {
+    /// Checks the number of rules of a group that a tenant provides.
+    pub(crate) fn check_rules(&self, count: usize) -> Result<(), String> {
+        let max = self.rules_max;
+        if count > max {
+            return Err(format!(
+                "the group has {count} rules; at most {max} are allowed \
+                 (ruler_max_rules_per_rule_group)"
+            ));
+        }
+        Ok(())
+    }
+}
+
+/// Checks the interval of a group that a tenant provides.
+pub(crate) fn check_interval(group: &Group) -> Result<(), String> {
+    if group.interval_ms.is_some_and(|interval_ms| interval_ms < INTERVAL_MS_MIN) {
+        return Err(format!("interval must be {}s or more", INTERVAL_MS_MIN / 1000));
+    }
+    Ok(())
 }
 
 impl Default for RuleLimits {

@@ -177,6 +177,10 @@ spec:
         # The node sees the free space of the machine, and not the pod's share of it.
         - {name: {{ $cacheVariable }}, value: {{ div $storageMib (empty $set.hashring | ternary 2 10) }}MiB}
         {{- end }}
+        {{- if not (or (contains `"TMPDIR"` (toJson $set.extraEnv)) (contains `"/tmp"` (toJson $set.extraVolumeMounts))) }}
+        # For imports and backfills that run in the pod. An emptyDir would hinder `kubectl drain`.
+        - {name: TMPDIR, value: /var/lib/granary}
+        {{- end }}
         {{- with $set.extraEnv }}{{ toYaml . | nindent 8 }}{{ end }}
       ports:
         - {name: grpc, containerPort: 10901}
@@ -195,6 +199,8 @@ spec:
         periodSeconds: 10
         timeoutSeconds: 5
         failureThreshold: 6
+        # A node that hangs has no use for the time of a drain.
+        terminationGracePeriodSeconds: 20
       lifecycle:
         # Drains the node on a scale-down. Otherwise it waits for the last writes, which
         # still arrive for a moment after the pod has left the Service.

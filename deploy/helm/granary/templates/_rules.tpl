@@ -51,6 +51,15 @@ variables, since a --rule-file in extraArgs would replace a variable, but adds t
     {{- $flags = append $flags (printf "--rule-file=%s=%s" $tenant $glob) -}}
   {{- end -}}
 {{- end -}}
+{{- if ((.Values.rules).objects).enabled -}}
+  {{- $flags = append $flags "--rules.kubernetes" -}}
+  {{- with .Values.rules.objects.selector }}{{ $flags = append $flags (print "--rules.kubernetes-selector=" .) }}{{ end -}}
+  {{- range $namespace, $tenant := .Values.rules.objects.namespaces -}}
+    {{- if not (kindIs "invalid" $tenant) -}}
+      {{- $flags = append $flags (printf "--rules.kubernetes-namespace=%s=%s" $namespace $tenant) -}}
+    {{- end -}}
+  {{- end -}}
+{{- end -}}
 {{- with (.Values.rules).evalInterval }}{{ $flags = append $flags (print "--eval-interval=" .) }}{{ end -}}
 {{- with (.Values.rules).queryUrl }}{{ $flags = append $flags (print "--alert.query-url=" .) }}{{ end -}}
 {{- range (.Values.alertmanagers).urls }}{{ $flags = append $flags (print "--alertmanagers.url=" .) }}{{ end -}}

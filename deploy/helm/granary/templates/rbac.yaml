@@ -31,18 +31,26 @@ metadata:
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}}
 subjects:
   - {kind: ServiceAccount, name: {{ $name }}}
-{{- if .Values.zones.fromNodes }}
+{{- $readsObjects := ((.Values.rules).objects).enabled }}
+{{- if or .Values.zones.fromNodes $readsObjects }}
 {{- /* These objects have no namespace, so their names include it. */}}
 {{- $global := print $name ":" .Release.Namespace }}
 ---
-# A starting pod reads the zone of its machine.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ quote $global }}
   labels: {{- include "granary.labels" . | nindent 4 }}
 rules:
+  {{- if .Values.zones.fromNodes }}
+  # A starting pod reads the zone of its machine.
   - {apiGroups: [""], resources: [nodes], verbs: [get]}
+  {{- end }}
+  {{- if $readsObjects }}
+  # One pod follows the rules, and tells their authors of mistakes.
+  - {apiGroups: [monitoring.coreos.com], resources: [prometheusrules], verbs: [list, watch]}
+  - {apiGroups: [""], resources: [events], verbs: [create]}
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -19,6 +19,8 @@ spec:
   replicas: {{ int $set.replicas }}
   # A node cannot become ready on its own, so the pods must start together.
   podManagementPolicy: Parallel
+  {{- /* Values reused from an older release lack this key. */}}
+  minReadySeconds: {{ dig "minReadySeconds" 10 $.Values.AsMap | int }}
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     {{- /* A selector cannot change, and the first release had only this StatefulSet. */}}

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use crate::backfill::wire::{Counts, Job, Plan, Replaced, hull};
 use crate::backfill::{Backfill, Report, Request, Surroundings, date};
 use crate::cli::admin::Question;
-use crate::cli::bucket::open_bucket;
+use crate::cli::bucket::{bucket_config, config_argument, open_bucket};
 use crate::cli::command::{asks_a_node, example};
 use crate::cli::correction::{self, Scope, unchanged};
 use crate::cli::grid::{Grid, printable};
@@ -55,12 +55,7 @@ pub(super) fn command() -> Command {
             .long("rule")
             .value_name("METRIC")
             .help("Only the rules that record this metric, and those that they read"),
-        Arg::new("objstore.config-file")
-            .long("objstore.config-file")
-            .value_name("PATH")
-            .env("GRANARY_OBJSTORE_CONFIG_FILE")
-            .required_unless_present("dry-run")
-            .help("File with the cluster's object storage configuration"),
+        config_argument(),
         Arg::new("tmp-dir")
             .long("tmp-dir")
             .value_name("PATH")
@@ -98,6 +93,9 @@ pub(super) fn command() -> Command {
 pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), CliError> {
     let name = arguments.get_one::<String>("tenant").map_or("", String::as_str);
     let tenant = TenantName::new(name).map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
+    if !arguments.get_flag("dry-run") {
+        bucket_config(arguments)?;
+    }
     let cluster = ask_node(arguments, &tenant)?.expect("--node has a default");
     let mut backfill = backfill_of(arguments)?;
     let mut terminal = Terminal::new(arguments, now_ms);

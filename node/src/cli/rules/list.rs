@@ -61,9 +61,6 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
 }
 
 fn table(answer: &Answer) -> String {
-    if answer.data.groups.is_empty() {
-        return "no rules\n".to_owned();
-    }
     let mut grid =
         Grid::new(&["TENANT", "GROUP", "RULES", "FIRING", "EVALUATOR", "LAST", "NAMESPACE"]);
     let mut remarks = answer.warnings.clone();
@@ -82,7 +79,8 @@ fn table(answer: &Answer) -> String {
         ]);
         remarks.extend(troubles(group).map(|trouble| format!("{tenant}, {name}: {trouble}")));
     }
-    grid.render() + &remarks.iter().map(|remark| printable(remark) + "\n").collect::<String>()
+    let table = if answer.data.groups.is_empty() { "no rules\n".to_owned() } else { grid.render() };
+    table + &remarks.iter().map(|remark| printable(remark) + "\n").collect::<String>()
 }
 
 fn troubles(group: &Group) -> impl Iterator<Item = String> {

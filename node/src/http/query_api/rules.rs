@@ -15,7 +15,7 @@ use crate::http::tenant::tenants_of;
 use crate::peer::reports::Reporter;
 use crate::read::TenantScope;
 use crate::ruler::Ruler;
-use crate::ruler::status::{GroupStatus, RuleKind, RuleStatus};
+use crate::ruler::status::{GroupStatus, RuleKind, RuleStatus, Statuses};
 use crate::server::guard::RefusesPartial;
 
 const NO_EVALUATOR: &str =
@@ -100,8 +100,9 @@ impl QueryApi {
         }
         let scope = options.scope.clone();
         let state = rules.as_ref().map(|rules| rules.reporter.cluster.state());
-        let Some((rules, state)) = rules.zip(state.filter(|state| !state.rules.tenants.is_empty()))
-        else {
+        let Some((rules, state)) = rules.zip(state).filter(|(rules, state)| {
+            !state.rules.tenants.is_empty() || rules.ruler.reads_objects()
+        }) else {
             return found(&answer(Vec::new(), &params)?, BTreeSet::from_iter(omission));
         };
         // The slot bounds how many such answers are in memory.
@@ -110,7 +111,7 @@ impl QueryApi {
         let ruler = rules.ruler.clone();
         let is_strict = request.extensions().contains::<RefusesPartial>();
         let body = running.compute(move || {
-            let groups =
+            let Statuses { groups, warnings } =
                 ruler.merge_reports(&state, &scope, reports.iter().map(|(_, of)| &of.groups[..]));
             // The files may be of any tenant.
             let of_files = ruler.files_warning(&state).filter(|_| scope == TenantScope::All);
@@ -123,7 +124,8 @@ impl QueryApi {
                 return Err(ApiError::unavailable(warning));
             }
             let of_groups = groups.iter().filter_map(|group| group.warning.clone());
-            let warnings = of_groups.chain(warning).chain(of_files).chain(omission).collect();
+            let all = of_groups.chain(warnings).chain(warning).chain(of_files).chain(omission);
+            let warnings = all.collect();
             written(&answer(groups, &params)?, warnings)
         });
         body.await?.map(json_body)

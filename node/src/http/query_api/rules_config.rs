@@ -22,14 +22,13 @@ use crate::config::FILE_BYTES_MAX;
 use crate::http::guard::caller_of;
 use crate::http::tenant::tenant_of;
 use crate::read::TenantScope;
+use crate::ruler::objects::is_of_object;
 use crate::server::endpoints::RULES_PATHS;
-use crate::tenants::rule_limits::RuleLimits;
+use crate::tenants::rule_limits::{RuleLimits, check_interval};
 use crate::tenants::source_tenants::SourceTenants;
 use crate::tenants::stored_group::{describe, pack, spec_of};
 use crate::tenants::users::{Permission, Tenants};
 
-/// Shortest interval of a group that a tenant sends, milliseconds.
-const INTERVAL_MS_MIN: i64 = 5_000;
 /// From this version of the cluster state on, all nodes know `source_tenants`.
 const SOURCE_TENANTS_VERSION: u32 = 10;
 
@@ -131,18 +130,24 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// The groups of the API that the path names. Those of files are not listed, or
+    /// The groups of the API that the path names. Those of files and objects are not listed, or
     /// `mimirtool rules sync` would try to delete them. But Grafana fetches each group that it
-    /// shows, so with `reads_one` a group of a file counts.
+    /// shows, so with `reads_one` they count.
     fn named(&self, reads_one: bool) -> Result<Vec<(String, Arc<str>)>, ApiError> {
         let Place { namespace, group } = &self.place;
+        if !reads_one && namespace.as_deref().is_some_and(is_of_object) {
+            return Err(ApiError::forbidden(
+                "this namespace belongs to a PrometheusRule object: change the rules there",
+            ));
+        }
         let state = self.rules.reporter.cluster.state();
         let named = state.rules.of(self.tenant.as_str()).filter(|(key, _)| {
             namespace.as_ref().is_none_or(|own| *own == key.namespace)
                 && group.as_ref().is_none_or(|own| *own == key.name)
         });
-        let (of_files, sent) =
-            named.partition::<Vec<_>, _>(|(_, stored)| stored.from_file && !reads_one);
+        let (of_files, sent) = named.partition::<Vec<_>, _>(|(key, stored)| {
+            (stored.from_file || is_of_object(&key.namespace)) && !reads_one
+        });
         if namespace.is_some() && sent.is_empty() && !of_files.is_empty() {
             return Err(ApiError::forbidden(
                 "these rules are of a file (--rule-file): change them there",
@@ -293,15 +298,8 @@ fn checked(
     let text = str::from_utf8(body).map_err(|_| "the group is not UTF-8")?;
     let mut group = rules::read_group(text.trim_start_matches('\u{feff}'))
         .map_err(|errors| describe(&errors))?;
-    if group.rules.len() > limits.rules_max {
-        let (count, max) = (group.rules.len(), limits.rules_max);
-        return Err(format!(
-            "the group has {count} rules; at most {max} are allowed (ruler_max_rules_per_rule_group)"
-        ));
-    }
-    if group.interval_ms.is_some_and(|interval_ms| interval_ms < INTERVAL_MS_MIN) {
-        return Err(format!("interval must be {}s or more", INTERVAL_MS_MIN / 1000));
-    }
+    limits.check_rules(group.rules.len())?;
+    check_interval(&group)?;
     let key = GroupKey { tenant, namespace, name: group.name.clone() };
     let sources = SourceTenants::of(&group, "")?;
     group.spec.set_author(sources.is_some().then_some(user));

@@ -90,6 +90,13 @@ and name it in credentials.existingSecret. If you only want to read the output, 
       {{- include "granary.fail" (list "Pods that use the Secret %s would be unable to join the running pods. Copy the key secret from %s into it, or set credentials.existingSecret=%s."
         $name .secret.secretName .secret.secretName) -}}
     {{- end -}}
+  {{- else if and (eq .name "cluster") (dig "status" "readyReplicas" 0 $.old) -}}
+    {{- $data := (lookup "v1" "Secret" $namespace $name).data -}}
+    {{- if and $data (not $data.secret) -}}
+      {{- include "granary.fail" (list `The Secret %s has lost its key secret. Pods get a new one at different times, and distrust each other meanwhile.
+Restore the key, and rotate it in three steps as docs/how-to/run-on-kubernetes.md describes. If it is gone for good, accept
+an outage: scale all StatefulSets to 0, and upgrade again.` $name) -}}
+    {{- end -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -12,6 +12,7 @@
     {{- include "granary.checkRuleFile" (dict "path" $path "name" $name "file" $file) -}}
   {{- end -}}
 {{- end -}}
+{{- with (.Values.rules).objects }}{{ include "granary.checkRuleObjects" . }}{{ end -}}
 {{- $bytes := len (toPrettyJson .Values.limits) -}}
 {{- range include "granary.ruleFiles" . | fromJson }}{{ $bytes = add $bytes (len .) }}{{ end -}}
 {{- /* A ConfigMap holds 1 MiB. The rest is for the routes. */ -}}
@@ -27,6 +28,22 @@ extraVolumeMounts, and add --rule-file=TENANT=GLOB to extraArgs.` $bytes) -}}
 {{- with (.Values.rules).queryUrl -}}
   {{- if not (regexMatch "^https?://[^ /][^ ]*$" .) -}}
     {{- include "granary.fail" (list "rules.queryUrl is %s. Use a URL such as https://granary.example.org." (quote .)) -}}
+  {{- end -}}
+{{- end -}}
+{{- end -}}
+
+{{- define "granary.checkRuleObjects" -}}
+{{- if and .selector (not (kindIs "string" .selector)) -}}
+  {{- include "granary.fail" (list "rules.objects.selector must be a string. Write it as for kubectl: release=kube-prometheus-stack.") -}}
+{{- else if and .namespaces (not (kindIs "map" .namespaces)) -}}
+  {{- include "granary.fail" (list "rules.objects.namespaces must be a map. Write it as {NAMESPACE: TENANT}.") -}}
+{{- end -}}
+{{- range $namespace, $tenant := .namespaces -}}
+  {{- if or (not (regexMatch "^[a-z0-9*?-]+$" $namespace)) (contains "**" $namespace) -}}
+    {{- include "granary.fail" (list "rules.objects.namespaces contains %s. Use the name of a namespace, or a glob such as team-*." (quote $namespace)) -}}
+  {{- else if kindIs "invalid" $tenant -}}
+  {{- else if not (and (kindIs "string" $tenant) (regexMatch `^([A-Za-z0-9!_.'():@+~-]|\{namespace\})*$` (toString $tenant))) -}}
+    {{- include "granary.fail" (list `rules.objects.namespaces.%s must be the name of one tenant. Put it in quotes, such as "{namespace}" or "7".` $namespace) -}}
   {{- end -}}
 {{- end -}}
 {{- end -}}

@@ -192,6 +192,8 @@ and do not call it query.` (quote $hashring)) -}}
   "http.config" "users" "http.anonymous" "users" "cluster.secret-file" "credentials"
   "cluster.bootstrap-expect" "hashrings" "node.name" "fullnameOverride" "tsdb.retention" "retention"
   "web.route-prefix" "web" "web.external-prefix" "web"
+  "rules.kubernetes" "rules.objects.enabled" "rules.kubernetes-selector" "rules.objects.selector"
+  "rules.kubernetes-namespace" "rules.objects.namespaces"
   "eval-interval" "rules.evalInterval" "alert.query-url" "rules.queryUrl"
   "alertmanagers.url" "alertmanagers.urls" "alertmanagers.config" "alertmanagers.config"
   "alertmanagers.config-file" "alertmanagers.existingSecret" -}}
