@@ -3,10 +3,12 @@
 from collections.abc import Callable
 from typing import NamedTuple
 
+import accidents
 import changes
 import example
 import manifest
 import pod_tokens
+import production
 import released
 from release import Release
 
@@ -70,4 +72,28 @@ KIND = [
     Check("a release of an earlier chart upgrades unchanged", released.upgrade, LONG),
 ]
 
-SUITES = {"kind": Suite(1, KIND)}
+PRODUCTION = [
+    Check("the guide's first example installs on three machines", production.install, NIGHTLY),
+    Check("rollouts fail no request", production.rollouts, NIGHTLY),
+    Check("a drain of each machine fails no request", production.drain, NIGHTLY),
+    Check("a rotation of the secret fails no request", production.rotate_secret, NIGHTLY),
+    Check("import, backfill and bucket ls work in a pod", production.bucket_commands, NIGHTLY),
+    Check(
+        "a hung node is restarted", accidents.hung_node, NIGHTLY, warnings=("granary/granary-1 ",)
+    ),
+    Check(
+        "the log explains a skipped drain",
+        accidents.skipped_drain,
+        NIGHTLY,
+        warnings=("granary-3 has a failed preStop",),
+    ),
+    Check("the recipe recovers from the loss of most volumes", accidents.lost_volumes, NIGHTLY),
+    Check(
+        "a memory limit that is too low stops one pod",
+        accidents.low_memory,
+        NIGHTLY,
+        warnings=("granary/granary-2 ",),
+    ),
+]
+
+SUITES = {"kind": Suite(1, KIND), "production": Suite(3, PRODUCTION)}

@@ -4,12 +4,12 @@ import json
 import re
 import urllib.request
 
+import guide
 from plane import cluster, prometheus_operator
 from plane.policies import allows
 from plane.system import REPOSITORY, attempt, background, running, shell, wait
 from release import EXAMPLE, Release, is_ready
 
-GUIDE = REPOSITORY / "docs/how-to/try-on-kind.md"
 TENANTS = ["a", "b", "cluster"]
 # The size that the guide asks for, less what KIND's own pods request.
 CPU_MILLICORES_MAX = 1050
@@ -18,9 +18,7 @@ MEMORY_MIB_MAX = 3500
 
 def block(heading: str, language: str = "sh") -> str:
     """The one block of code in a section of the guide."""
-    sections = GUIDE.read_text().split("\n## ")
-    [section] = [text for text in sections if text.startswith(f"{heading}\n")]
-    [code] = re.findall(f"```{language}\n(.*?)```", section, re.DOTALL)
+    [code] = guide.blocks("try-on-kind.md", heading, language)
     return code
 
 

@@ -13,7 +13,7 @@ import time
 from checks import LONG, NIGHTLY, SHORT, SUITES, Suite
 
 HERE = pathlib.Path(__file__).resolve().parent
-ROLLOUTS_LONG = 10
+LONG_SIZES = {"ROLLOUTS": "10", "API_OUTAGE_SECONDS": "600"}
 
 
 def select(suite: Suite, options: argparse.Namespace) -> list[str]:
@@ -55,7 +55,7 @@ def main() -> int:
     parser.add_argument("words", nargs="*", help="run the checks with one of these in their name")
     options = parser.parse_args()
     if options.form == LONG:
-        os.environ.setdefault("ROLLOUTS", str(ROLLOUTS_LONG))
+        os.environ.update(LONG_SIZES | dict(os.environ))
     selected = {name: select(suite, options) for name, suite in SUITES.items()}
     if not any(selected.values()):
         parser.error("no check has one of these words in its name")

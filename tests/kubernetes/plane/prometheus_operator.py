@@ -160,7 +160,12 @@ class Prometheus:
         container = {
             "name": "prometheus",
             "image": IMAGE,
-            "args": [f"--config.file={MOUNT}/prometheus.yml", "--storage.tsdb.path=/prometheus"],
+            "args": [
+                f"--config.file={MOUNT}/prometheus.yml",
+                "--storage.tsdb.path=/prometheus",
+                # While granary is down, the default would outlast the pod's grace period.
+                "--storage.remote.flush-deadline=5s",
+            ],
             "ports": [{"name": self.spec["portName"], "containerPort": 9090}],
             "readinessProbe": {"httpGet": {"path": "/-/ready", "port": 9090}, "periodSeconds": 1},
             "resources": self.spec["resources"],
