@@ -33,6 +33,7 @@ use crate::world::clock::{Clock, true_ms};
 use crate::world::disk::{CrashKind, Disk};
 use crate::world::duplication::Duplication;
 use crate::world::http::AckedEpochs;
+use crate::world::kubernetes::ApiServer;
 use crate::world::kv;
 use crate::world::links::Links;
 use crate::world::net::Network;
@@ -153,6 +154,7 @@ pub struct Host {
     pub hashrings: Arc<HashringsFile>,
     pub rule_files: Arc<RuleFiles>,
     pub alertmanagers: Vec<Arc<dyn Alertmanager>>,
+    pub api_server: ApiServer,
     pub disk: Disk,
     pub key_value: kv::Store,
     pub clock: Clock,
@@ -199,6 +201,7 @@ impl Host {
             hashrings: Arc::default(),
             rule_files: Arc::default(),
             alertmanagers: Vec::new(),
+            api_server: ApiServer::default(),
             disk: Disk::new(seed, trace.clone()),
             key_value: kv::Store::default(),
             clock: Clock::default(),
@@ -399,6 +402,7 @@ impl Host {
             duplication: self.duplication.clone(),
             links: self.links.clone(),
             acked_epochs: self.acked_epochs.clone(),
+            api_server: self.api_server.clone(),
         };
         Env {
             files: self.disk.files(),

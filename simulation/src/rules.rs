@@ -1,5 +1,6 @@
 //! Runs of rules: a cluster evaluates four groups, while nodes, senders and Alertmanagers fail one
-//! after the other, and the rule file changes. The senders' values are functions of time, so the
+//! after the other, and the rules change, in a file or as Kubernetes objects. The
+//! senders' values are functions of time, so the
 //! [`model`] knows every result.
 
 use std::cell::RefCell;
@@ -22,6 +23,7 @@ use crate::random::Random;
 use crate::report::Ending;
 use crate::takeover;
 use crate::trace::SharedTrace;
+use crate::world::kubernetes::ApiServer;
 use crate::world::store::Store;
 
 mod alertmanager;
@@ -29,6 +31,7 @@ pub mod clients;
 mod half_broken;
 mod judge;
 mod model;
+mod objects;
 
 type Result<T> = std::result::Result<T, SimulationError>;
 
@@ -61,10 +64,12 @@ enum Fault {
     ReusedAddress,
     /// One node is down, and the clock of another one is far behind.
     SlowClockAndKill,
+    /// A node restarts, and one other node keeps its old address for a while.
+    StaleAddress,
 }
 
 /// Each fault with its weight, and its shortest and longest time in seconds.
-const FAULTS: [(u64, (Fault, i64, i64)); 16] = [
+const FAULTS: [(u64, (Fault, i64, i64)); 17] = [
     (4, (Fault::Kill, 1, 50)),
     (2, (Fault::Stop, 6, 30)),
     (2, (Fault::Isolate, 3, 40)),
@@ -81,6 +86,7 @@ const FAULTS: [(u64, (Fault, i64, i64)); 16] = [
     (1, (Fault::Flapping, 40, 120)),
     (1, (Fault::ReusedAddress, 10, 20)),
     (2, (Fault::SlowClockAndKill, 40, 120)),
+    (2, (Fault::StaleAddress, 15, 40)),
 ];
 
 struct Run {
@@ -94,6 +100,10 @@ struct Run {
     /// Groups of another path have other times and evaluators.
     path: String,
     version: Version,
+    /// `None` if the rules are in a file.
+    api_server: Option<ApiServer>,
+    /// When the groups that never change were created from their object.
+    creations: Vec<i64>,
 }
 
 /// Runs a seed.
@@ -122,6 +132,7 @@ impl Run {
         let seeds: Vec<String> = names.iter().map(|name| format!("{name}:{GRPC_PORT}")).collect();
         let machine =
             Machine { cores: 1, disk: random.pick([Duration::ZERO, tick]), cold_disk: tick };
+        let api_server = (seed % 3 == 1).then(ApiServer::default);
         for name in &names {
             let mut config = base_config(name, &seeds, names.len());
             config.head.partitions = 1;
@@ -131,6 +142,10 @@ impl Run {
                 Host::new(config, Arc::default(), bucket, machine, random.bits(), trace.clone());
             host.alertmanagers =
                 Vec::from_iter(alertmanagers.clone().map(|one| one as Arc<dyn Alertmanager>));
+            if let Some(server) = &api_server {
+                host.api_server = server.clone();
+                host.environment.push(("GRANARY_RULES_KUBERNETES".into(), "true".into()));
+            }
             fleet.add(Arc::new(host));
         }
         let senders = [model::load, model::ping].map(|scrape| Rc::new(Sender::new(scrape)));
@@ -149,6 +164,8 @@ impl Run {
             counts: BTreeMap::new(),
             path,
             version: Version::default(),
+            api_server,
+            creations: Vec::new(),
         }
     }
 
@@ -157,7 +174,10 @@ impl Run {
         // A series that was never seen cannot be missed.
         self.fleet.pass(30_000)?;
         self.write_file()?;
+        self.await_objects()?;
         self.fleet.pass(30_000)?;
+        let outage_ms = self.random.between(30_000, 150_000);
+        self.fail_api_server(outage_ms)?;
         for _ in 0..FAULTS_OF_A_RUN {
             let (fault, shortest, longest) = self.random.weighted(FAULTS);
             let length_ms = self.random.between(shortest * 1000, longest * 1000);
@@ -167,7 +187,8 @@ impl Run {
             self.change_file()?;
             let lead_ms = self.random.between(0, 15_000);
             self.fleet.pass(lead_ms)?;
-            self.carry_out(fault, length_ms)?;
+            let host = self.fleet.hosts[self.random.index(self.fleet.hosts.len())].clone();
+            self.carry_out_on(&host, fault, length_ms)?;
             self.fleet.wait_until_ready()?;
             let calm_ms = self.random.between(20_000, 40_000);
             self.fleet.pass(calm_ms)?;
@@ -180,6 +201,7 @@ impl Run {
         }
         self.fleet.pass(judge::ENDED_WITHIN_MS.max(judge::HEARD_WITHIN_MS))?;
         let end_ms = self.fleet.now_ms();
+        self.judge_objects()?;
         let stored = self.read()?;
         Ok(judge::all(&stored, &self.alertmanagers, self.version.number, end_ms)?)
     }
@@ -211,6 +233,9 @@ impl Run {
     }
 
     fn write_file(&self) -> Result<()> {
+        if let Some(server) = &self.api_server {
+            return self.apply_objects(server);
+        }
         let tenant = TenantName::new(model::TENANT).expect("a valid name");
         let text = self.version.text();
         for host in &self.fleet.hosts {
@@ -219,9 +244,8 @@ impl Run {
         Ok(())
     }
 
-    fn carry_out(&mut self, fault: Fault, length_ms: i64) -> Result<()> {
+    fn carry_out_on(&mut self, host: &Arc<Host>, fault: Fault, length_ms: i64) -> Result<()> {
         let hosts = self.fleet.hosts.clone();
-        let host = &hosts[self.random.index(hosts.len())];
         let from_ms = self.fleet.now_ms();
         let until_ms = from_ms + length_ms;
         match fault {
@@ -241,6 +265,7 @@ impl Run {
             Fault::SmallPackets => return self.drop_large_packets(host, length_ms),
             Fault::Flapping => return self.flap(host, length_ms),
             Fault::ReusedAddress => return self.reuse_address(host, length_ms),
+            Fault::StaleAddress => return self.keep_old_address(host, length_ms),
             Fault::SlowClockAndKill => return self.slow_clock_and_kill(host, length_ms),
             Fault::StalledShard => self.senders[0].stall_until(until_ms),
             Fault::SlowDisk => host.slowness.set(Duration::from_millis(300)),

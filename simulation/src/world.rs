@@ -4,6 +4,7 @@ pub mod clock;
 pub mod disk;
 pub mod duplication;
 pub mod http;
+pub mod kubernetes;
 pub mod kv;
 pub mod links;
 pub mod net;

@@ -13,6 +13,7 @@ use crate::fleet::Fleet;
 use crate::host::GRPC_PORT;
 use crate::world::duplication::Duplication;
 use crate::world::http::AckedEpochs;
+use crate::world::kubernetes::ApiServer;
 use crate::world::net::Network;
 
 /// An incarnation, term or round that no node reaches.
@@ -36,6 +37,7 @@ impl Nemesis {
         let moved = json!({"Hello": {"me": {"id": id, "address": "node-0:9", "life": NEVER}}});
         let removal = Command::Remove { node: id, from: MemberState::Active, last_ms: 0 };
         let network = Network {
+            api_server: ApiServer::default(),
             trace: self.trace.clone(),
             duplication: Duplication::new(0),
             links: Default::default(),

@@ -83,6 +83,25 @@ impl Run {
         Err(Violation::new("I18", text).into())
     }
 
+    /// I59: while the others serve, a restarted node is not ready before all of them reach it.
+    pub(super) fn keep_old_address(&mut self, host: &Arc<Host>, length_ms: i64) -> Result<()> {
+        let others = self.fleet.others(host);
+        let misled = &others[self.random.index(others.len())];
+        misled.links.block(&host.name, 0);
+        self.take_down(std::slice::from_ref(host), 2_000)?;
+        for _ in 0..length_ms / 500 {
+            self.fleet.pass(500)?;
+            if !others.iter().all(|other| other.is_ready()) {
+                break;
+            } else if host.is_ready() {
+                let text = format!("{} is ready, but {} cannot call it", host.name, misled.name);
+                return Err(Violation::new("I59", text).into());
+            }
+        }
+        self.heal_links();
+        Ok(())
+    }
+
     pub(super) fn slow_clock_and_kill(&mut self, host: &Arc<Host>, length_ms: i64) -> Result<()> {
         let others = self.fleet.others(host);
         let slow = &others[self.random.index(others.len())];

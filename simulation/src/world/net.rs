@@ -9,7 +9,7 @@ use async_trait::async_trait;
 use cluster::{Channel, ClusterError, Dial};
 use futures::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
-use node::env::{Connection, GrpcListener, Listen};
+use node::env::{Connection, GrpcListener, Kubernetes, Listen};
 use node::http::serving::HttpListener;
 use tonic::codegen::http::Uri;
 use tonic::transport::Endpoint;
@@ -17,6 +17,7 @@ use turmoil::net::{TcpListener, TcpStream};
 
 use super::duplication::Duplication;
 use super::http::{AckedEpochs, SimulatedHttp};
+use super::kubernetes::ApiServer;
 use super::links::Links;
 use super::socket::Traced;
 use crate::trace::SharedTrace;
@@ -33,6 +34,7 @@ pub struct Network {
     pub duplication: Duplication,
     pub links: Links,
     pub acked_epochs: AckedEpochs,
+    pub api_server: ApiServer,
 }
 
 impl Dial for Network {
@@ -91,6 +93,10 @@ impl Listen for Network {
             )
             .boxed(),
         })
+    }
+
+    fn kubernetes(&self) -> Result<Arc<dyn Kubernetes>, String> {
+        Ok(Arc::new(self.api_server.clone()))
     }
 
     async fn http(&self, address: SocketAddr) -> io::Result<Arc<dyn HttpListener>> {

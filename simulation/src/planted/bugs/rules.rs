@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 16] = [
+pub const BUGS: [Bug; 19] = [
     bug(
         "G76",
         "finished-before-ack",
@@ -114,5 +114,26 @@ pub const BUGS: [Bug; 16] = [
         "a node that can call nobody still evaluates parts of queries",
         &["I44"],
         "the queries of the others wait for it",
+    ),
+    bug(
+        "G159",
+        "ready-before-reached",
+        "a restarted node is ready as soon as the leader reaches it",
+        &["I59"],
+        "a rollout stops the next node while another one has an old address",
+    ),
+    bug(
+        "G160",
+        "partial-list-counts",
+        "the first pages of a failed list count as all objects",
+        &["I60"],
+        "the groups of the other objects are removed",
+    ),
+    bug(
+        "G161",
+        "invalid-object-goes",
+        "an invalid object counts as deleted",
+        &["I60"],
+        "a typo stops its alerts",
     ),
 ];
