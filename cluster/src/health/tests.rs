@@ -94,6 +94,7 @@ fn query_nodes_need_no_write_quorum_and_never_all_step_aside() {
 #[test]
 fn warnings_name_the_link_the_clock_and_the_disk() {
     let faults = Faults {
+        is_unready: true,
         unreachable: ids(&[1]),
         lacks_replicas: false,
         clock_offset_ms: -839_900,

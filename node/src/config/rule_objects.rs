@@ -46,7 +46,9 @@ impl NamespaceTenant {
                 "has the namespace {glob:?}: use lowercase letters, digits, '-', '*' and '?'"
             ));
         }
-        if !name.is_empty() {
+        if name.contains('*') {
+            return Err(format!("has the tenant {name:?}: write {PLACEHOLDER} instead of *"));
+        } else if !name.is_empty() {
             tenant(&name.replace(PLACEHOLDER, "x"))?;
         }
         let namespaces = Pattern::new(glob).map_err(|error| format!("is no glob: {error}"))?;

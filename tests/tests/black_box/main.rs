@@ -50,6 +50,7 @@ mod released;
 mod remote_write;
 mod restart;
 mod result_cache;
+mod rollouts;
 mod rules;
 mod s3;
 mod secrets;

@@ -44,7 +44,8 @@ fn every_flag_that_is_named_exists() {
         victoria-metrics prometheus thanos part set-file storage.tsdb.path diff \
         selector.relabel-config store.sd-files scrapes timings ignored on out hold short light \
         scrape.timestamp-tolerance victoria-metrics-cluster before failovers \
-        storage.tsdb.retention.time nodes";
+        storage.tsdb.retention.time nodes nightly logs ignore-daemonsets for timeout \
+        ignore-not-found reuse-values image";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {

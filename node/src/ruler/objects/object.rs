@@ -112,7 +112,7 @@ impl Manifest {
         {
             return Err(format!("remove the annotation {SOURCES_ANNOTATION}: {ONLY_OWN_TENANT}"));
         }
-        let found = rules::read_file(&self.spec.to_string(), UnknownKeys::Refused);
+        let found = rules::read_file(&as_yaml(&self.spec), UnknownKeys::Refused);
         let found = found.map_err(|mut errors| {
             // The lines would be those of the JSON, which the author has never seen.
             errors.iter_mut().for_each(|error| error.line = 0);
@@ -138,6 +138,25 @@ impl Manifest {
         }
         Ok(groups)
     }
+}
+
+/// JSON is YAML, except that YAML wants more characters escaped.
+fn as_yaml(value: &serde_json::Value) -> String {
+    let mut yaml = String::new();
+    for character in value.to_string().chars() {
+        match character {
+            '\u{7f}'..='\u{9f}'
+            | '\u{2028}'
+            | '\u{2029}'
+            | '\u{feff}'
+            | '\u{fffe}'
+            | '\u{ffff}' => {
+                yaml += &format!("\\u{:04x}", u32::from(character));
+            }
+            _ => yaml.push(character),
+        }
+    }
+    yaml
 }
 
 #[cfg(test)]

@@ -48,6 +48,8 @@ fn groups_are_set_listed_and_removed_as_in_mimir() {
     assert_eq!(call(http, "POST", "/alloy%2Fx", "a", &text).0, 202);
     assert!(call(http, "GET", "", "a", "").1.starts_with("alloy/x:\n"));
     assert_eq!(call(http, "GET", "", "b", "").1, "{}\n");
+    let (status, why) = call(http, "POST", "/PrometheusRule:b%2Fx", "b", &text);
+    assert!(status == 403 && why.contains("change the rules there"), "{why}");
     let of_b = ask_by_get(http, "/api/v1/rules", &[], &[("X-Scope-OrgID", "b")]).unwrap();
     assert_eq!(of_b.data["groups"], serde_json::json!([]));
 
