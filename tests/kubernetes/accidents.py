@@ -12,9 +12,9 @@ from production import LOGIN, TENANTS, follow, maintenance
 from release import Release, is_ready
 from strict import under_strict_load
 
-# They fill more of each node's head than the low limit allows.
-LARGE_SERIES = 450_000
-LOW_MEMORY_LIMIT = "256Mi"
+# They take about 130 MiB of each head, which may use half of the limit.
+LARGE_SERIES = 600_000
+LOW_MEMORY_LIMIT = "192Mi"
 # Longer than a pod that looks healthy needs to become available.
 WATCH_SECONDS = 90
 # The liveness probe's minute and its grace period, and far less than the pod's 15 minutes.
