@@ -74,7 +74,6 @@ KIND = [
 
 PRODUCTION = [
     Check("the guide's first example installs on three machines", production.install, NIGHTLY),
-    Check("rollouts fail no request", production.rollouts, NIGHTLY),
     Check("a drain of each machine fails no request", production.drain, NIGHTLY),
     Check("a rotation of the secret fails no request", production.rotate_secret, NIGHTLY),
     Check("import, backfill and bucket ls work in a pod", production.bucket_commands, NIGHTLY),
@@ -94,6 +93,7 @@ PRODUCTION = [
         NIGHTLY,
         warnings=("granary/granary-2 ",),
     ),
+    Check("rollouts fail no request", production.rollouts, NIGHTLY),
 ]
 
 SUITES = {"kind": Suite(1, KIND), "production": Suite(3, PRODUCTION)}

@@ -71,6 +71,8 @@ def restart(release: Release) -> None:
 
 
 def rollouts(release: Release) -> None:
+    """With a second hashring, so that two pods restart at once, as in an upgrade."""
+    release.upgrade({"hashrings": {"hashring-0": {"replicas": 3, "tenants": ["team-b"]}}})
     with under_strict_load(release, TENANTS):
         for number in range(1, ROLLOUTS + 1):
             began = time.monotonic()
