@@ -12,8 +12,8 @@ from production import LOGIN, TENANTS, follow, maintenance
 from release import Release, is_ready
 from strict import under_strict_load
 
-# They take about 130 MiB of each head, which may use half of the limit.
-LARGE_SERIES = 600_000
+# Even after an early cut they take about 130 MiB of each head, which may use half of the limit.
+LARGE_SERIES = 900_000
 LOW_MEMORY_LIMIT = "192Mi"
 # Longer than a pod that looks healthy needs to become available.
 WATCH_SECONDS = 90
