@@ -10,6 +10,7 @@ import manifest
 import pod_tokens
 import production
 import released
+import rule_objects
 from release import Release
 
 # Each form includes the shorter ones.
@@ -96,4 +97,18 @@ PRODUCTION = [
     Check("rollouts fail no request", production.rollouts, NIGHTLY),
 ]
 
-SUITES = {"kind": Suite(1, KIND), "production": Suite(3, PRODUCTION)}
+RULES = [
+    Check("one value loads the guide's PrometheusRule", rule_objects.install, NIGHTLY),
+    Check("the objects of kube-prometheus run unchanged", rule_objects.kube_prometheus, NIGHTLY),
+    Check("an invalid object keeps its rules, and says why", rule_objects.refusals, NIGHTLY),
+    Check(
+        "objects lose no evaluation to edits, restarts and the API server",
+        rule_objects.continuity,
+        NIGHTLY,
+        warnings=("granary/granary-1 ended with status 137",),
+    ),
+    Check("2,000 idle objects cost few requests", rule_objects.many, NIGHTLY),
+    Check("the groups of objects go with the value", rule_objects.turn_off, NIGHTLY),
+]
+
+SUITES = {"kind": Suite(1, KIND), "production": Suite(3, PRODUCTION), "rules": Suite(1, RULES)}
