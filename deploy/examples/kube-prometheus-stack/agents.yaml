@@ -5,11 +5,10 @@ prometheus:
     replicas: 2
     # An agent does not start with a server's flags, such as --storage.tsdb.*.
     additionalArgs: []
+    # cAdvisor repeats samples with their timestamps. By default, an agent rejects those as out of
+    # order and marks their series as stale, so container metrics would have gaps.
+    tsdb: {outOfOrderTimeWindow: 1m}
 
-# These two alerts would always fire for agents.
 defaultRules:
-  disabled:
-    # Agents send no alerts. granary has its own alerts for this.
-    PrometheusNotConnectedToAlertmanagers: true
-    # cAdvisor repeats samples with their timestamps, and an agent counts those as out of order.
-    PrometheusOutOfOrderTimestamps: true
+  # Agents send no alerts, so this one would always fire.
+  disabled: {PrometheusNotConnectedToAlertmanagers: true}
