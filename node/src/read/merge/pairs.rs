@@ -22,8 +22,10 @@ use crate::read::decode::ha_pairs::scrapes::{Group, GroupScrapes};
 use crate::read::decode::ha_pairs::{HISTORY_MS, SERVERS_MAX, Server, decode_each};
 use crate::read::decode::samples::SampleSpec;
 
-/// Together with the tenant, these labels identify a group.
-const GROUP_LABELS: [&str; 5] = [METRIC_NAME, "cluster", "instance", "job", "prometheus"];
+/// Together with the tenant, these labels identify a group. The three targets of a kubelet differ
+/// only in `metrics_path`.
+const GROUP_LABELS: [&str; 6] =
+    [METRIC_NAME, "cluster", "instance", "job", "metrics_path", "prometheus"];
 /// The labels by which a piece of a query selects the other series of its groups.
 pub const SELECTING_LABELS: [&str; 3] = [METRIC_NAME, "instance", "job"];
 /// If one of these labels has more values than this, it selects nothing.
@@ -37,7 +39,7 @@ const MEMBER_BYTES: usize = 32;
 
 pub(super) struct Groups {
     /// The index in `all` for each series.
-    of_series: Vec<u32>,
+    pub of_series: Vec<u32>,
     all: Vec<SeriesGroup>,
     /// Whether other pieces of the query have further series.
     is_partial: bool,

@@ -151,6 +151,18 @@ fn tenants_stay_apart_and_a_sent_tenant_label_is_exported() {
 }
 
 #[test]
+fn the_targets_of_a_kubelet_are_judged_apart() {
+    let all = [["/metrics", "0"], ["/metrics/cadvisor", "1"]].map(|[path, server]| {
+        let labels = [("job", "kubelet"), ("metrics_path", path), ("prometheus_replica", server)];
+        series("a", &labels, vec![chunk(1, b"x")])
+    });
+    let (mut merged, mut names) =
+        merge_all(vec![PackedSeries::pack(Vec::from(all))], &["prometheus_replica"]);
+    merged.find_groups("tenant_id", &mut names, false).unwrap();
+    assert_eq!(merged.groups.unwrap().of_series, [0, 1]);
+}
+
+#[test]
 fn replicas_fall_together_only_without_their_label() {
     let one = series("a", &[("prometheus_replica", "0")], vec![chunk(1, b"x")]);
     let two = series("a", &[("prometheus_replica", "1")], vec![chunk(1, b"x")]);
