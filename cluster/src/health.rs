@@ -164,6 +164,18 @@ fn service_of(state: &ClusterState, id: NodeId) -> Service<'_> {
     }
 }
 
+/// What the clients of a node get from the other nodes of its hashring, or the other query nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cover {
+    /// None of those is ready.
+    None,
+    /// Some are ready, but need this node's replica.
+    Partial,
+    /// They acknowledge writes and complete queries without it.
+    Full,
+}
+
 /// The faults of a cluster's nodes, as one of them knows them.
 #[derive(Clone, Debug)]
 pub struct Health {
@@ -229,17 +241,22 @@ impl Health {
         live.filter(|id| self.faults.get(id).is_none_or(|faults| !faults.is_unready)).collect()
     }
 
-    /// Whether other nodes that are ready serve this node's clients in full.
-    pub fn serves_without_this_node(&self) -> bool {
+    /// How well the other nodes that are ready serve this node's clients.
+    pub fn cover(&self) -> Cover {
+        let state = &self.state;
+        let own = service_of(state, self.own);
         let mut others = self.ready();
-        others.remove(&self.own);
-        match service_of(&self.state, self.own) {
-            Service::Hashring(name) => self.state.hashrings.get(name).is_some_and(|ring| {
-                can_read(&self.state, ring, &others) && can_write(&self.state, ring, &others)
+        others.retain(|id| *id != self.own && service_of(state, *id) == own);
+        let is_full = match own {
+            Service::Hashring(name) => state.hashrings.get(name).is_some_and(|ring| {
+                can_read(state, ring, &others) && can_write(state, ring, &others)
             }),
-            own @ (Service::Queries | Service::None) => {
-                others.iter().any(|id| service_of(&self.state, *id) == own)
-            }
+            Service::Queries | Service::None => true,
+        };
+        match others.is_empty() {
+            true => Cover::None,
+            false if is_full => Cover::Full,
+            false => Cover::Partial,
         }
     }
 

@@ -51,7 +51,7 @@ pub use domains::Domains;
 pub use error::{ClusterError, Result};
 pub use files::{FileHashes, MemberFiles};
 pub use handle::Cluster;
-pub use health::{Health, Shortages};
+pub use health::{Cover, Health, Shortages};
 pub use lease::Lease;
 pub use load::Load;
 pub use options::{Channel, ClusterDeps, ClusterOptions, Dial, Keeping, Timings, WallClock};

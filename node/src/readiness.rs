@@ -14,6 +14,7 @@ pub struct Readiness {
     stopping: AtomicBool,
     closed: AtomicBool,
     head: OnceLock<Weak<Head>>,
+    tight_head: OnceLock<MemoryUse>,
 }
 
 impl Readiness {
@@ -24,16 +25,24 @@ impl Readiness {
             stopping: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             head: OnceLock::new(),
+            tight_head: OnceLock::new(),
         }
     }
 
-    /// Makes the first readiness depend on the memory of this head.
+    /// Makes the first readiness depend on the memory of this head, which has just been replayed.
     pub(crate) fn watch_head(&self, head: &Arc<Head>) {
         self.head.get_or_init(|| Arc::downgrade(head));
+        self.tight_head();
     }
 
-    pub(crate) fn head_memory(&self) -> Option<MemoryUse> {
-        Some(self.head.get()?.upgrade()?.memory())
+    /// The head's memory when it was first seen to be too full for new series. An early cut makes
+    /// room only until the senders have sent all their series again, so it does not count.
+    pub(crate) fn tight_head(&self) -> Option<MemoryUse> {
+        let memory = self.head.get()?.upgrade()?.memory();
+        if memory.is_tight() {
+            self.tight_head.get_or_init(|| memory);
+        }
+        self.tight_head.get().copied()
     }
 
     /// Makes the node unready for good, since it is stopping.

@@ -119,16 +119,16 @@ fn warnings_name_the_link_the_clock_and_the_disk() {
 #[test]
 fn a_hashring_serves_without_a_node_only_if_enough_others_are_ready() {
     let unready = Faults { is_unready: true, ..Faults::default() };
-    let table: [(&[u64], &[u64], bool); 5] = [
-        (&[1], &[1, 2, 3], true),
-        (&[1, 2], &[1, 2, 3], false),
-        (&[1, 2, 3], &[1, 2, 3], false),
-        (&[1], &[1, 2], false),
-        (&[1], &[1], false),
+    let table: [(&[u64], &[u64], Cover); 5] = [
+        (&[1], &[1, 2, 3], Cover::Full),
+        (&[1, 2], &[1, 2, 3], Cover::Partial),
+        (&[1, 2, 3], &[1, 2, 3], Cover::None),
+        (&[1], &[1, 2], Cover::Partial),
+        (&[1], &[1], Cover::None),
     ];
     for (nodes, live, expected) in table {
         let faults = Vec::from_iter(nodes.iter().map(|id| (*id, unready.clone())));
-        let found = health(&faults, live).serves_without_this_node();
+        let found = health(&faults, live).cover();
         assert_eq!(found, expected, "{nodes:?} of {live:?} are unready");
     }
     assert!(health(&[(2, unready)], &[1, 2, 3]).warnings().is_empty());

@@ -5,10 +5,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Cluster, ClusterState, MemberState};
+use cluster::{Cluster, ClusterState, Cover, MemberState};
 use proto::NodeId;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use storage::head::MemoryUse;
+use tokio::time::Instant;
 
 use crate::blocks::Blocks;
 use crate::blocks::listings::Listings;
@@ -19,6 +20,12 @@ use crate::write::outcome::SUSPENDED;
 
 /// Time between two checks.
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// How long a node is held back although its hashring needs it. It stores its replicas meanwhile.
+const NEEDED_MIN: Duration = Duration::from_secs(15);
+
+/// How the one reason begins that does not pass by itself.
+const LITTLE_MEMORY: &str = "it has too little memory";
 
 /// Messages of the membership actor.
 #[derive(Debug)]
@@ -51,6 +58,8 @@ pub struct State {
     /// Whether the node was ready once. From then on a silent voter does not make it unready: only
     /// a rollout must wait for voters.
     has_been_ready: bool,
+    /// Since when its hashring has needed this node.
+    needed_since: Option<Instant>,
 }
 
 /// The membership actor.
@@ -68,7 +77,14 @@ impl Actor for MembershipActor {
     ) -> Result<State, ActorProcessingErr> {
         myself.send_after(CHECK_INTERVAL, || Message::Check);
         let last = Some(String::new());
-        Ok(State { arguments, last, epoch: 0, live: Arc::default(), has_been_ready: false })
+        Ok(State {
+            arguments,
+            last,
+            epoch: 0,
+            live: Arc::default(),
+            has_been_ready: false,
+            needed_since: None,
+        })
     }
 
     async fn handle(
@@ -164,15 +180,23 @@ fn unfinished_step(cluster: &Cluster) -> Option<String> {
     }
 }
 
-/// The text has no current size, because each new one would be logged.
-fn lack_of_memory(head: MemoryUse) -> Option<String> {
-    head.is_closed().then(|| {
-        format!(
-            "it has too little memory: its series fill --head.bytes-max={}, which defaults to half \
-             of the memory limit. Raise the limit",
-            size_text(head.bytes_max)
-        )
-    })
+/// A node is held back only while others serve its clients, so a single node and a whole cluster
+/// still start. A release is final, so a moment in which a peer has no lease must not cause it.
+fn may_hold(cover: Cover, needed_since: &mut Option<Instant>) -> bool {
+    if cover == Cover::Partial {
+        return needed_since.get_or_insert_with(Instant::now).elapsed() < NEEDED_MIN;
+    }
+    *needed_since = None;
+    cover == Cover::Full
+}
+
+fn lack_of_memory(head: MemoryUse) -> String {
+    format!(
+        "{LITTLE_MEMORY}: its series fill --head.bytes-max={} to {}%, and that defaults \
+         to half of the memory limit. Raise the limit",
+        size_text(head.bytes_max),
+        head.percent()
+    )
 }
 
 impl State {
@@ -192,6 +216,9 @@ impl State {
         if obstacle != self.last {
             match &obstacle {
                 None => tracing::info!("ready"),
+                Some(reason) if reason.starts_with(LITTLE_MEMORY) => {
+                    tracing::error!(reason, "not ready");
+                }
                 Some(reason) => tracing::info!(reason, "not ready"),
             }
             self.last = obstacle;
@@ -265,14 +292,13 @@ impl State {
         (!table).then(|| format!("hashring {ring:?} has no shard table yet"))
     }
 
-    /// Why a node that could serve must not let a rollout stop the next one yet. It is held back
-    /// only while others serve its clients, so a single node and a whole cluster still start.
-    fn hold(&self) -> Option<String> {
+    /// Why a node that could serve must not let a rollout stop the next one yet.
+    fn hold(&mut self) -> Option<String> {
         let Arguments { cluster, readiness, .. } = &self.arguments;
-        if self.has_been_ready || !cluster.health().serves_without_this_node() {
+        if self.has_been_ready || !may_hold(cluster.health().cover(), &mut self.needed_since) {
             return None;
         }
-        readiness.head_memory().and_then(lack_of_memory).or_else(|| cluster.why_unreached())
+        readiness.tight_head().map(lack_of_memory).or_else(|| cluster.why_unreached())
     }
 
     fn report_liveness(&mut self) {
@@ -302,6 +328,26 @@ impl State {
             let epoch = ring.epoch.0;
             let nodes = ring.nodes.len();
             tracing::info!(hashring = name, epoch, nodes, "hashring has a new table");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hold_ends_without_ready_peers_or_when_the_node_is_needed_for_long() {
+        // Every 5 s the cover is full, partial or none, and the node is held (`x`) or not.
+        for (covers, expected) in [("n", "."), ("fppfpppf", "xxxxxxxx"), ("pppp", "xxx.")] {
+            let mut needed_since = None;
+            let mut held = String::new();
+            for letter in covers.chars() {
+                let cover = [Cover::Full, Cover::Partial, Cover::None]["fpn".find(letter).unwrap()];
+                held.push(if may_hold(cover, &mut needed_since) { 'x' } else { '.' });
+                tokio::time::advance(Duration::from_secs(5)).await;
+            }
+            assert_eq!(held, expected, "{covers}");
         }
     }
 }

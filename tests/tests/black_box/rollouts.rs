@@ -29,6 +29,7 @@ fn a_node_whose_series_do_not_fit_stays_unready_while_the_others_serve() {
     small.flags.push("--head.bytes-max=16MiB".to_owned());
     small.start();
     small.wait_log("too little memory: its series fill --head.bytes-max=16MiB", LIMIT);
+    small.wait_log("blocks were cut early", LIMIT);
     small.wait_heartbeats(3);
     assert!(small.is_ready().unwrap_err().contains("too little memory"));
 
