@@ -65,7 +65,7 @@ credentials:
 verifySecrets: true
 
 # A rollout waits until a new pod has been ready for this long, so that one that crashes soon after
-# its start is the only one.
+# its start is the only one. Kubernetes ignores this before 1.34.
 minReadySeconds: 10
 
 # Refuse an upgrade that would stop a pod while another one is not ready, or that a required spread
@@ -96,8 +96,8 @@ rules:
     enabled: false
     # A label selector as for kubectl, such as release=kube-prometheus-stack. Empty selects all.
     selector: ""
-    # The tenant that each namespace feeds. Other namespaces are ignored. If this is empty, each
-    # namespace feeds the tenant with its name.
+    # The tenant that each namespace feeds. Other namespaces are ignored. While no entry has a
+    # tenant, each namespace feeds the tenant with its name.
     namespaces: {}
     #   monitoring: cluster
     #   "team-*": "{namespace}"

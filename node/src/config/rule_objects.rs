@@ -65,12 +65,11 @@ impl NamespaceTenant {
 impl RuleObjectsConfig {
     /// The tenant that the objects of a namespace feed; `None` if they are ignored.
     pub(crate) fn tenant_of(&self, namespace: &str) -> Option<TenantName> {
-        if self.namespaces.is_empty() {
-            return TenantName::new(namespace).ok();
-        }
         let matching = self.namespaces.iter().filter(|it| it.namespaces.matches(namespace));
-        let chosen = matching.max_by_key(|it| it.precedence())?;
-        TenantName::new(&chosen.tenant.replace(PLACEHOLDER, namespace)).ok()
+        let chosen = matching.max_by_key(|it| it.precedence()).map(|it| it.tenant.as_str());
+        let only_ignores = self.namespaces.iter().all(|it| it.tenant.is_empty());
+        let tenant = chosen.or(only_ignores.then_some(PLACEHOLDER))?;
+        TenantName::new(&tenant.replace(PLACEHOLDER, namespace)).ok()
     }
 
     /// A text that is equal on nodes that would choose the same objects; `None` if they read none.
@@ -95,6 +94,7 @@ mod tests {
         let namespaces = ["monitoring", "team-a", "team-b", "kube-system"];
         assert_eq!(tenants(&[], namespaces), namespaces);
         assert_eq!(tenants(&["monitoring=cluster"], namespaces), ["cluster", "", "", ""]);
+        assert_eq!(tenants(&["team-*="], namespaces), ["monitoring", "", "", "kube-system"]);
         let mapping = ["team-b=b, team-*=eu-{namespace}", "*=cluster", "kube-*="];
         assert_eq!(tenants(&mapping, namespaces), ["cluster", "eu-team-a", "b", ""]);
     }

@@ -157,7 +157,8 @@ pub(super) const RULES: Section = Section {
             help: "The tenant that a namespace's objects feed, as NAMESPACE=TENANT; repeatable.",
             more: "NAMESPACE can be a glob, and TENANT can contain `{namespace}`. A name wins over \
                 a glob, and a longer glob over a shorter one. Other namespaces, and those with an \
-                empty TENANT, are ignored. By default each namespace feeds the tenant with its name.",
+                empty TENANT, are ignored. While no entry has a TENANT, each other namespace \
+                feeds the tenant with its name.",
             hidden: false,
             set: |config, values| {
                 values.put_list(&mut config.rule_objects.namespaces, NamespaceTenant::parse_list)

@@ -129,7 +129,8 @@ impl Config {
             );
         }
         let RuleObjectsConfig { is_enabled, selector, namespaces } = &self.rule_objects;
-        if !is_enabled && !(selector.is_empty() && namespaces.is_empty()) {
+        let chooses_objects = !selector.is_empty() || !namespaces.is_empty();
+        if chooses_objects && !is_enabled {
             warnings.push("no PrometheusRule object is read without --rules.kubernetes".to_owned());
         }
         if self.thanos_address.is_some() && self.thanos_labels.is_empty() {

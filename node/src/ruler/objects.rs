@@ -63,6 +63,10 @@ struct Candidate {
     settings: Option<String>,
 }
 
+fn has_groups(state: &ClusterState) -> bool {
+    state.rules.tenants.values().flat_map(|groups| groups.keys()).any(|it| is_of_object(it))
+}
+
 /// While the settings differ, as in a rollout, those of most live readers count.
 fn duty_of(own: NodeId, members: &[Candidate]) -> Duty {
     let readers = Vec::from_iter(members.iter().filter(|it| it.is_live && it.settings.is_some()));
@@ -109,9 +113,7 @@ impl Ruler {
 
     fn duty(&self) -> Duty {
         let state = self.cluster.state();
-        let has_groups =
-            || state.rules.tenants.values().any(|it| it.keys().any(|it| is_of_object(it)));
-        if !state.keeps_rules() || (self.kubernetes.is_none() && !has_groups()) {
+        if !state.keeps_rules() || (self.kubernetes.is_none() && !has_groups(&state)) {
             return Duty::None;
         }
         let live = self.cluster.lease().live();
@@ -157,8 +159,11 @@ impl Ruler {
             let (objects, changes) = self.objects.watched.lock().current();
             let seen = Some((self.cluster.applied(), changes));
             let Some(objects) = objects.filter(|_| settled != seen) else { continue };
-            let Plan { changes, mut refusals } =
-                self.plan(&self.cluster.state(), &objects, &refused);
+            let state = self.cluster.state();
+            if !self.objects.watched.lock().is_credible(has_groups(&state)) {
+                continue;
+            }
+            let Plan { changes, mut refusals } = self.plan(&state, &objects, &refused);
             settled = seen.filter(|_| changes.is_empty());
             if self.carry_out(changes, &mut refused).await {
                 refused.retain(|id, refusal| refusal.is_of(objects.get(id)));
@@ -210,7 +215,7 @@ impl Ruler {
     }
 
     fn show_objects(&self) {
-        let failing = self.objects.watched.lock().failure.as_ref().map(|it| it.since.elapsed());
+        let failing = self.objects.watched.lock().failure().map(|it| it.since.elapsed());
         let mut invalid = BTreeMap::new();
         for refusal in self.objects.refusals.lock().iter().flat_map(Refusals::values) {
             *invalid.entry(refusal.tenant.clone()).or_default() += 1;
@@ -226,11 +231,11 @@ impl Ruler {
     /// Why objects are not in effect.
     pub(super) fn object_warnings(&self, scope: &TenantScope) -> Vec<String> {
         let mut all = Vec::new();
-        if let Some(failure) = &self.objects.watched.lock().failure
+        if let Some(failure) = self.objects.watched.lock().failure()
             && *scope == TenantScope::All
         {
-            let why = &failure.why;
-            all.push(format!("changes of PrometheusRule objects take no effect: {why}"));
+            let node = &self.node_name;
+            all.push(format!("{node} cannot follow the PrometheusRule objects: {}", failure.why));
         }
         let refusals = self.objects.refusals.lock();
         let mut refusals = refusals.iter().flatten().filter(|(_, it)| scope.has(&it.tenant));

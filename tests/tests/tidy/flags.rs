@@ -45,7 +45,7 @@ fn every_flag_that_is_named_exists() {
         selector.relabel-config store.sd-files scrapes timings ignored on out hold short light \
         scrape.timestamp-tolerance victoria-metrics-cluster before failovers \
         storage.tsdb.retention.time nodes nightly logs ignore-daemonsets for timeout \
-        ignore-not-found reuse-values image";
+        ignore-not-found reuse-values image custom";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {

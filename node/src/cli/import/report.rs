@@ -100,8 +100,8 @@ impl Report {
             }
             Progress::LeftInWal(end_ms) => self.line(&format!(
                 "warning: samples after {} are only in the write-ahead log, and are not imported. \
-                 Take a snapshot: with --web.enable-admin-api, POST to \
-                 /api/v1/admin/tsdb/snapshot. Then import snapshots/NAME",
+                 Unless remote write has sent them, take a snapshot: with --web.enable-admin-api, \
+                 POST to /api/v1/admin/tsdb/snapshot. Then import snapshots/NAME",
                 date(end_ms)
             )),
             Progress::Warning(text) => self.line(&format!("warning: {text}")),

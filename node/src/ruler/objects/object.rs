@@ -9,6 +9,7 @@ use proto::TenantName;
 use rules::{FileGroup, UnknownKeys};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
+use serde_json::Value;
 
 use crate::config::RuleObjectsConfig;
 use crate::tenants::rule_limits::check_interval;
@@ -52,7 +53,7 @@ pub(super) struct Manifest {
     #[serde(default)]
     pub metadata: Metadata,
     #[serde(default)]
-    spec: serde_json::Value,
+    spec: Value,
 }
 
 #[derive(Default, Deserialize)]
@@ -112,7 +113,10 @@ impl Manifest {
         {
             return Err(format!("remove the annotation {SOURCES_ANNOTATION}: {ONLY_OWN_TENANT}"));
         }
-        let found = rules::read_file(&as_yaml(&self.spec), UnknownKeys::Refused);
+        let found = rules::read_file(
+            &as_yaml(&without_empty_durations(self.spec.clone())),
+            UnknownKeys::Refused,
+        );
         let found = found.map_err(|mut errors| {
             // The lines would be those of the JSON, which the author has never seen.
             errors.iter_mut().for_each(|error| error.line = 0);
@@ -140,8 +144,27 @@ impl Manifest {
     }
 }
 
+/// Charts render unset durations as "", which the Operator leaves out.
+fn without_empty_durations(mut spec: Value) -> Value {
+    for group in items(&mut spec, "groups") {
+        remove_empty(group, ["interval", "query_offset"]);
+        items(group, "rules").for_each(|rule| remove_empty(rule, ["for", "keep_firing_for"]));
+    }
+    spec
+}
+
+fn items<'v>(object: &'v mut Value, key: &str) -> impl Iterator<Item = &'v mut Value> {
+    object.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten()
+}
+
+fn remove_empty(object: &mut Value, keys: [&str; 2]) {
+    if let Some(fields) = object.as_object_mut() {
+        fields.retain(|key, value| value != "" || !keys.contains(&key.as_str()));
+    }
+}
+
 /// JSON is YAML, except that YAML wants more characters escaped.
-fn as_yaml(value: &serde_json::Value) -> String {
+fn as_yaml(value: &Value) -> String {
     let mut yaml = String::new();
     for character in value.to_string().chars() {
         match character {
@@ -161,7 +184,7 @@ fn as_yaml(value: &serde_json::Value) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -180,12 +203,16 @@ pub(super) mod tests {
     fn what_the_resource_definition_allows_is_read() {
         let text = "<a> & \"b\"\n\t\u{1f525} \u{7f}\u{85}\u{2028}\u{fffe} # {{ $labels.job }}";
         let rules = json!([
-            {"record": "one", "expr": 1},
+            {"record": "one", "expr": 1, "for": "", "keep_firing_for": ""},
             {"alert": "A", "expr": "up == 0", "for": "0", "annotations": {"text": text}},
         ]);
         let group = json!({"name": "g", "partial_response_strategy": "", "limit": 5, "rules": rules,
             "interval": "30s", "query_offset": "1m", "labels": {"team": "true"}});
-        let (_, object) = read(manifest("a", "x", json!([group, {"name": "empty"}])));
+        let (_, object) = read(manifest(
+            "a",
+            "x",
+            json!([group, {"name": "empty", "interval": "", "query_offset": ""}]),
+        ));
         let groups = object.groups.as_ref().unwrap();
         assert_eq!(Vec::from_iter(groups.values().map(|group| group.rules)), [0, 2]);
         let group = crate::tenants::stored_group::unpack(&groups["g"].packed).unwrap();

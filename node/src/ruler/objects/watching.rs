@@ -24,7 +24,7 @@ const REQUEST_TIME_MAX: Duration = Duration::from_secs(75);
 /// Least time between the starts of two watches.
 const WATCH_EVERY_MIN: Duration = Duration::from_secs(10);
 const RETRY_PAUSE_MIN: Duration = Duration::from_secs(2);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(40);
+const RETRY_PAUSE_MAX: Duration = Duration::from_secs(25);
 
 /// The objects as they were last seen.
 #[derive(Default)]
@@ -32,9 +32,13 @@ pub(super) struct Watched {
     /// `None` until a list was complete.
     objects: Option<Arc<Objects>>,
     changes: u64,
-    pub failure: Option<Failure>,
+    failure: Option<Failure>,
+    has_seen_any: bool,
+    /// Since when groups are kept although no object is chosen.
+    doubted: Option<Instant>,
 }
 
+#[derive(Clone)]
 pub(super) struct Failure {
     pub since: Instant,
     pub why: String,
@@ -49,6 +53,22 @@ impl Watched {
     fn change(&mut self, change: impl FnOnce(&mut Objects)) {
         change(Arc::make_mut(self.objects.get_or_insert_default()));
         self.changes += 1;
+        self.has_seen_any |= self.objects.as_ref().is_some_and(|all| !all.is_empty());
+    }
+
+    /// Whether the objects may replace the cluster's groups. If these flags have never chosen any,
+    /// they probably have a typo, which must not end all alerts.
+    pub(super) fn is_credible(&mut self, has_groups: bool) -> bool {
+        let is_doubtful = has_groups && !self.has_seen_any;
+        self.doubted = is_doubtful.then(|| self.doubted.unwrap_or_else(Instant::now));
+        !is_doubtful
+    }
+
+    /// Why changes of the objects take no effect.
+    pub(super) fn failure(&self) -> Option<Failure> {
+        let why = "no object matches --rules.kubernetes-selector and --rules.kubernetes-namespace, \
+                   so the previous groups are kept";
+        self.failure.clone().or(self.doubted.map(|since| Failure { since, why: why.to_owned() }))
     }
 
     fn fail(&mut self, why: String) {

@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::super::object::tests::manifest;
+use super::super::object::tests::{manifest, read};
 use super::*;
 use crate::env::KubernetesBody;
 
@@ -95,6 +95,17 @@ fn a_document_that_is_no_list_removes_nothing() {
         let (names, _) = play(vec![page(&["x"], ""), b"?\n".to_vec(), other.into()], 100);
         assert_eq!(names.as_deref(), Some("x"), "{other}");
     }
+}
+
+#[tokio::test]
+async fn flags_that_choose_nothing_remove_no_group_but_a_deletion_does() {
+    let mut watched = Watched::default();
+    watched.change(|_| {});
+    assert!(watched.is_credible(false) && watched.failure().is_none());
+    assert!(!watched.is_credible(true) && watched.failure().is_some());
+    watched.change(|all| all.extend([read(object("x"))]));
+    watched.change(Objects::clear);
+    assert!(watched.is_credible(true) && watched.failure().is_none());
 }
 
 proptest! {
