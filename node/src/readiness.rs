@@ -2,9 +2,14 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
+use std::time::Duration;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 use storage::head::{Head, MemoryUse};
+use tokio::time::Instant;
+
+/// An early cut makes room only until the senders have sent all their series again.
+const REFILL_TIME: Duration = Duration::from_secs(300);
 
 /// The readiness that `/-/ready` reports.
 #[derive(Debug)]
@@ -14,7 +19,7 @@ pub struct Readiness {
     stopping: AtomicBool,
     closed: AtomicBool,
     head: OnceLock<Weak<Head>>,
-    tight_head: OnceLock<MemoryUse>,
+    tightness: Mutex<Tightness>,
 }
 
 impl Readiness {
@@ -25,7 +30,7 @@ impl Readiness {
             stopping: AtomicBool::new(false),
             closed: AtomicBool::new(false),
             head: OnceLock::new(),
-            tight_head: OnceLock::new(),
+            tightness: Mutex::default(),
         }
     }
 
@@ -35,14 +40,10 @@ impl Readiness {
         self.tight_head();
     }
 
-    /// The head's memory when it was first seen to be too full for new series. An early cut makes
-    /// room only until the senders have sent all their series again, so it does not count.
+    /// The head's memory, if it has lately been too full for new series.
     pub(crate) fn tight_head(&self) -> Option<MemoryUse> {
         let memory = self.head.get()?.upgrade()?.memory();
-        if memory.is_tight() {
-            self.tight_head.get_or_init(|| memory);
-        }
-        self.tight_head.get().copied()
+        self.tightness.lock().observe(memory)
     }
 
     /// Makes the node unready for good, since it is stopping.
@@ -78,5 +79,37 @@ impl Readiness {
     /// `Err` with the reason while the node is not ready.
     pub fn check(&self) -> Result<(), String> {
         self.reason.read().clone().map_or(Ok(()), Err)
+    }
+}
+
+/// When the head was last tight, and its memory when that began.
+#[derive(Debug, Default)]
+struct Tightness(Option<(Instant, MemoryUse)>);
+
+impl Tightness {
+    fn observe(&mut self, memory: MemoryUse) -> Option<MemoryUse> {
+        self.0.take_if(|(seen, _)| seen.elapsed() >= REFILL_TIME);
+        if memory.is_tight() {
+            self.0 = Some((Instant::now(), self.0.map_or(memory, |(_, first)| first)));
+        }
+        self.0.map(|(_, first)| first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_head_counts_as_tight_until_it_has_stayed_small_for_a_while() {
+        let mut tightness = Tightness::default();
+        let mut seen = Vec::new();
+        for bytes in [50, 120, 50, 91, 50, 50] {
+            let memory = tightness.observe(MemoryUse { bytes, bytes_max: 100 });
+            seen.push(memory.map_or(0, |it| it.bytes));
+            tokio::time::advance(REFILL_TIME * 2 / 5).await;
+        }
+        assert_eq!(seen, [0, 120, 120, 120, 120, 120]);
+        assert_eq!(tightness.observe(MemoryUse { bytes: 50, bytes_max: 100 }), None);
     }
 }
