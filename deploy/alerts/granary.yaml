@@ -717,7 +717,7 @@ groups:
             uses the previous one. Check the node's log for the reason.
           runbook_url: https://example.org/granary/runbooks#granaryrulefilesinvalid
 
-      # Only the node that follows the objects has these two metrics, and a restart changes it.
+      # Only the node that follows the objects knows of these two, and a restart changes it.
       - alert: GranaryRuleObjectRefused
         expr: max by (namespace, job, tenant) (max_over_time(granary_rule_objects_refused[2m])) > 0
         for: 5m

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use cluster::{Answer, ClusterState, Command};
 use parking_lot::Mutex;
-use proto::NodeId;
+use proto::{NodeId, TenantName};
 use tokio::time::{Instant, sleep, timeout};
 
 use self::events::Told;
@@ -107,7 +107,6 @@ impl Ruler {
             }
             *self.objects.watched.lock() = Watched::default();
             *self.objects.refusals.lock() = None;
-            self.show_objects();
         }
     }
 
@@ -149,7 +148,6 @@ impl Ruler {
         let mut settled = None;
         loop {
             sleep(CHECK_EVERY).await;
-            self.show_objects();
             // This also notices a change of the limits.
             if retried.elapsed() >= RETRY_REFUSED {
                 refused.clear();
@@ -214,9 +212,11 @@ impl Ruler {
         }
     }
 
-    fn show_objects(&self) {
+    /// Each tenant with rules has a series, so that the first refusal is not the first sample.
+    pub(super) fn show_objects(&self, state: &ClusterState) {
         let failing = self.objects.watched.lock().failure().map(|it| it.since.elapsed());
-        let mut invalid = BTreeMap::new();
+        let tenants = state.rules.tenants.keys().flat_map(|name| TenantName::new(name));
+        let mut invalid = BTreeMap::from_iter(tenants.map(|tenant| (tenant, 0)));
         for refusal in self.objects.refusals.lock().iter().flat_map(Refusals::values) {
             *invalid.entry(refusal.tenant.clone()).or_default() += 1;
         }

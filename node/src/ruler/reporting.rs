@@ -43,6 +43,7 @@ impl Ruler {
                     }
                 }
             }
+            self.show_objects(&state);
             self.metrics.rule_files_valid.set(i64::from(files_error.is_none()));
         }
     }
