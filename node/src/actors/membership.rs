@@ -24,7 +24,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// How long a node is held back although its hashring needs it. It stores its replicas meanwhile.
 const NEEDED_MIN: Duration = Duration::from_secs(15);
 
-/// How the one reason begins that does not pass by itself.
+/// The start of the reason that is logged as an error, because an operator must act.
 const LITTLE_MEMORY: &str = "it has too little memory";
 
 /// Messages of the membership actor.
