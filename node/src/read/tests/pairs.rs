@@ -1,5 +1,6 @@
 //! The rule for HA pairs, through the whole pipeline. What each server shows alone is the oracle.
 
+mod cadvisor;
 mod downsampled;
 mod examples;
 mod world;

@@ -39,8 +39,8 @@ use journal::planted;
 
 use super::scrapes::{Group, GroupScrapes, Scrape};
 use super::{
-    DEFAULT_INTERVAL_MS, DISTANCES, DISTANCES_MIN, Distance, HISTORY_MS, LOOKBACK_MS, MARGIN_MS,
-    Pick, SLOWEST_MS, Server, ServerCopy, gap_ms, median_ms,
+    DEFAULT_INTERVAL_MS, DISTANCES, DISTANCES_MIN, Distance, HISTORY_MS, JITTER_MS, LOOKBACK_MS,
+    MARGIN_MS, Pick, SLOWEST_MS, Server, ServerCopy, gap_ms, median_ms,
 };
 use crate::read::context::ReadError;
 
@@ -207,6 +207,13 @@ impl<'c> Seen<'c> {
         self.copy.interval_ms(&self.samples).or_else(least_ms)
     }
 
+    /// Whether most of its distances differ, as they do if the exporter sets the timestamps.
+    fn is_uneven(&self) -> bool {
+        let latest = || self.copy.distances(&self.samples, DISTANCES).map(|it| it.ms);
+        let usual = |ms: i64| latest().filter(|it| (it - ms).abs() <= 2 * JITTER_MS).count();
+        self.copy.interval_ms(&self.samples).is_some_and(|ms| 2 * usual(ms) < latest().count())
+    }
+
     /// Whether another server has marked the series since this value, and it has come back.
     fn is_superseded(&self, seen: &[Seen<'_>]) -> bool {
         let has_marked = |other: &Seen<'_>| {
@@ -365,7 +372,8 @@ impl<'s> Ranking<'s> {
         })
     }
 
-    /// A series that is slower than its group is not old while its server could have marked it.
+    /// A series that is slower than its group, or uneven, is not old while its server could have
+    /// marked it.
     fn is_fresh(&self, own: &Seen<'_>, seen: &[Seen<'_>]) -> bool {
         let server = self.ranked(own);
         let gap_ms = gap_ms(self.interval_ms);
@@ -373,10 +381,12 @@ impl<'s> Ranking<'s> {
         if self.is_dropped(own, seen) {
             return false;
         }
+        let may_be_late =
+            || own.is_uneven() && self.step.now_ms - own.last_ms() < patience_ms(self.interval_ms);
         own.last_ms() >= self.fresh_ms
             || server.standing != Standing::Down
                 && own.last_ms() >= self.step.history_ms()
-                && own.interval_among(seen).is_none_or(|ms| ms > gap_ms)
+                && (own.interval_among(seen).is_none_or(|ms| ms > gap_ms) || may_be_late())
                 && later.all(|[a, b]| b.time_ms - a.time_ms <= gap_ms)
     }
 
@@ -445,7 +455,9 @@ fn standing_of(own: &Ranked<'_>, interval_ms: i64, fresh_ms: i64) -> Standing {
     let Some(last) = last.filter(|it| it.time_ms >= fresh_ms) else { return Standing::Down };
     // If two pairs have targets of the same name, each interval has several scrapes.
     let lately = own.since(last.time_ms.saturating_sub(gap_ms(interval_ms)));
-    match !own.server.is_labeled() || lately.len() > 1 && !lately.iter().any(Scrape::has_failed) {
+    // Series with timestamps of their own make a single scrape look like several.
+    let has_two = lately.len() > 1 && lately.iter().any(|it| it.follows_another(interval_ms));
+    match !own.server.is_labeled() || has_two && !lately.iter().any(Scrape::has_failed) {
         true => Standing::Steady,
         false => Standing::Returning,
     }

@@ -12,6 +12,9 @@ use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES, sample_count};
 use super::{LOOKBACK_MS, Server};
 use crate::read::decode::downsampled::whole;
 
+/// If the exporter sets the timestamps, the series of one scrape can be so far apart.
+const SPREAD_MS: i64 = 45_000;
+
 /// One server's chunks of a series, of any resolution.
 pub struct ServerSpans<'c> {
     server: Server,
@@ -155,9 +158,9 @@ impl GroupPresence {
                 });
                 shown.extend(without(times_ms.clone(), &united(waits.collect())));
             }
-            let each = periods.iter().map(|it| (it.times_ms.clone(), 2 * it.interval_ms));
-            lately
-                .extend(each.map(|(times, wait_ms)| times.end..times.end.saturating_add(wait_ms)));
+            let ended = periods.iter().filter(|it| own.outlasts(it));
+            let each = ended.map(|it| (it.times_ms.end, 2 * it.interval_ms));
+            lately.extend(each.map(|(end_ms, wait_ms)| end_ms..end_ms.saturating_add(wait_ms)));
         }
         Ok(united(shown))
     }
@@ -186,6 +189,15 @@ impl ServerPresence {
             periods.push(Period { times_ms: first_ms..end_ms, interval_ms });
         }
         Ok(periods)
+    }
+
+    /// Whether a series has really ended, and not just with the server: that goes on, or has a
+    /// successor.
+    fn outlasts(&self, Period { times_ms, interval_ms }: &Period) -> bool {
+        let later_ms = times_ms.end.saturating_add(SPREAD_MS);
+        let next = self.after(times_ms.end.saturating_sub(*interval_ms)).first();
+        within(&self.up_ms, later_ms..later_ms.saturating_add(LOOKBACK_MS)).next().is_some()
+            || next.is_some_and(|[first_ms, _]| *first_ms < later_ms)
     }
 
     /// The chunks that begin after a time.

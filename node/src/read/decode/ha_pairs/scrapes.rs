@@ -41,6 +41,11 @@ impl Scrape {
         (self.distance_ms < u32::MAX && previous_ms >= from_ms).then_some(previous_ms)
     }
 
+    /// Whether it continues or ends a series of the scrape just before.
+    pub(super) fn follows_another(&self, interval_ms: i64) -> bool {
+        self.markers > 0 || i64::from(self.distance_ms) <= gap_ms(interval_ms)
+    }
+
     /// Whether a series begins here, or returns after a stale marker or a gap.
     pub(super) fn begins_series(&self, interval_ms: i64) -> bool {
         i64::from(self.distance_ms_max) > gap_ms(interval_ms)

@@ -8,7 +8,7 @@ use super::world::{counter, info};
 use super::*;
 use crate::read::decode::downsampled::tests::downsampled;
 
-fn downsampled_node(stored: &Stored) -> PairNode {
+pub(super) fn downsampled_node(stored: &Stored) -> PairNode {
     let mut packer = SeriesPacker::default();
     let tenant = TenantName::new("t").unwrap();
     for ((name, server), samples) in stored {
