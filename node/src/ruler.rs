@@ -42,6 +42,7 @@ mod deferred;
 mod definition;
 mod endings;
 mod handed_over;
+mod inheriting;
 mod links;
 mod missed;
 mod notifier;

@@ -158,6 +158,9 @@ impl Rule {
         }
         let plan = Engine::default().prepare(&spec.expr, QueryTimes::Instant(0));
         let plan = plan.map_err(|error| match feature_of(&spec.expr, &error.to_string()) {
+            Some(feature) if feature.ends_with("holt_winters") => {
+                format!("expr: {error}; since Prometheus 3, it is double_exponential_smoothing")
+            }
             Some(feature) => format!("expr: {error}; {feature} is MetricsQL, not PromQL"),
             None => format!("expr: {error}"),
         })?;

@@ -126,6 +126,12 @@ mod tests {
     }
 
     #[test]
+    fn a_function_of_prometheus_2_is_not_blamed_on_victoriametrics() {
+        let error = error_of("holt_winters(x[5m], 0.5, 0.5)");
+        assert!(error.ends_with("it is double_exponential_smoothing"), "{error}");
+    }
+
+    #[test]
     fn an_error_names_what_only_victoriametrics_has() {
         for (expr, feature) in [
             ("rollup_rate(x[5m])", "the function rollup_rate"),

@@ -161,7 +161,7 @@ def discovery(release: Release) -> None:
         volumes += [{"name": "data", "emptyDir": {}}]
         pod = {
             "metadata": {"name": name},
-            "spec": {**spec, "containers": [own], "volumes": volumes},
+            "spec": {**spec, "hostname": name, "containers": [own], "volumes": volumes},
         }
         release.api.call("POST", path("pods", release.namespace), pod)
     for name in seeds:

@@ -4,11 +4,14 @@ import json
 
 from load import under_load
 from manifest import add_bucket
+from plane import cluster
 from plane.api import Object
 from plane.system import FOLDER, shell, wait
 from release import CHART, Release
 
 RELEASE = "0f7d066"
+# Its chart's default. Only the chart is old, not the program.
+IMAGE = "granary:0.1.0"
 
 
 def upgrade(example: Release) -> None:
@@ -20,6 +23,7 @@ def upgrade(example: Release) -> None:
     }
     shell("kubectl create namespace released")
     add_bucket(release)
+    cluster.run("tag", f"{cluster.IMAGE} {IMAGE}")
     (FOLDER / RELEASE).mkdir()
     shell(f"git archive {RELEASE} {CHART} | tar -x -C {FOLDER / RELEASE}")
     old_chart = str(FOLDER / RELEASE / CHART)

@@ -58,7 +58,11 @@ impl NamespaceTenant {
     /// A name wins over a glob, and a longer glob over a shorter one.
     fn precedence(&self) -> (bool, usize, &str) {
         let glob = self.namespaces.as_str();
-        (!glob.contains(['*', '?']), glob.len(), glob)
+        (self.is_name(), glob.len(), glob)
+    }
+
+    fn is_name(&self) -> bool {
+        !self.namespaces.as_str().contains(['*', '?'])
     }
 }
 
@@ -70,6 +74,12 @@ impl RuleObjectsConfig {
         let only_ignores = self.namespaces.iter().all(|it| it.tenant.is_empty());
         let tenant = chosen.or(only_ignores.then_some(PLACEHOLDER))?;
         TenantName::new(&tenant.replace(PLACEHOLDER, namespace)).ok()
+    }
+
+    /// The namespaces that feed a tenant, and are given by their exact name.
+    pub(crate) fn named(&self) -> impl Iterator<Item = &str> {
+        let feeding = self.namespaces.iter().filter(|it| it.is_name() && !it.tenant.is_empty());
+        feeding.map(|it| it.namespaces.as_str())
     }
 
     /// A text that is equal on nodes that would choose the same objects; `None` if they read none.
@@ -97,6 +107,13 @@ mod tests {
         assert_eq!(tenants(&["team-*="], namespaces), ["monitoring", "", "", "kube-system"]);
         let mapping = ["team-b=b, team-*=eu-{namespace}", "*=cluster", "kube-*="];
         assert_eq!(tenants(&mapping, namespaces), ["cluster", "eu-team-a", "b", ""]);
+    }
+
+    #[test]
+    fn only_a_name_with_a_tenant_is_expected_to_have_objects() {
+        let namespaces = NamespaceTenant::parse_list("a=x,b=,c*=x").unwrap();
+        let config = RuleObjectsConfig { namespaces, ..Default::default() };
+        assert_eq!(Vec::from_iter(config.named()), ["a"]);
     }
 
     #[test]

@@ -11,6 +11,7 @@ use super::Ruler;
 use super::absence::{InSilence, in_silence};
 use super::links::{are_too_many, partners, query_of_origins};
 use super::missed::USUAL_DELAY_MS;
+use super::objects::is_of_object;
 use super::schedule::Timing;
 use crate::config::millis;
 use crate::tenants::stored_group::unpack;
@@ -21,6 +22,8 @@ pub(super) const FINISHED: &str = "granary_rule_group_data_lag_seconds";
 pub(super) const WAITING: &str = "granary_rule_waiting_seconds";
 /// A rule that stops waiting has stored its next result within this time.
 const RESUME_MS: i64 = 30_000;
+/// The first evaluation time of an object's group is within so many seconds of its creation.
+const FIRST_SECONDS_MAX: i64 = 40;
 
 /// A group and what follows from its tenant's other groups.
 pub(super) struct Definition {
@@ -77,7 +80,7 @@ impl Ruler {
         let records = group.rules.iter().any(|rule| rule.alerting.is_none());
         Timing {
             interval_ms,
-            offset_ms: (key.hash() % (interval_ms / 1000) as u128) as i64 * 1000,
+            offset_ms: offset_ms(key, definition.created_ms, interval_ms),
             is_urgent,
             wait_ms: self.wait_ms(definition),
             data_age_ms: records.then_some(group.query_offset_ms),
@@ -87,6 +90,17 @@ impl Ruler {
             accept_age_ms: self.accept_age_ms,
         }
     }
+}
+
+/// Spreads groups over their interval. Those of a new object also run soon, whatever their
+/// interval, because its author learns only then whether they work.
+fn offset_ms(key: &GroupKey, created_ms: i64, interval_ms: i64) -> i64 {
+    let interval = interval_ms / 1000;
+    let (first, spread) = match is_of_object(&key.namespace) {
+        true => (created_ms / 1000 + 1, interval.min(FIRST_SECONDS_MAX)),
+        false => (0, interval),
+    };
+    (first + (key.hash() % spread as u128) as i64) * 1000 % interval_ms
 }
 
 impl Definition {
@@ -262,5 +276,16 @@ mod tests {
             Arc::new(rules::read_group(&format!("name: g\nrules: [{{{rule}}}]")).unwrap())
         });
         assert_eq!(urgent(&groups), [true, true, true, false]);
+    }
+
+    #[test]
+    fn the_groups_of_an_object_are_spread_over_the_seconds_after_their_creation() {
+        let created_ms = 1_800_000_123_456;
+        let waits = BTreeSet::from_iter((0..500).map(|number| {
+            let namespace = "PrometheusRule:a/b".to_owned();
+            let key = GroupKey { tenant: "a".to_owned(), namespace, name: number.to_string() };
+            (offset_ms(&key, created_ms, 3_600_000) - created_ms).rem_euclid(3_600_000) / 1000
+        }));
+        assert_eq!(waits, (0..FIRST_SECONDS_MAX).collect());
     }
 }

@@ -44,6 +44,8 @@ enum Duty {
     Follow,
     /// No member reads objects any more, so their groups go.
     Remove,
+    /// The same, unless a member that is down reads them.
+    Wait,
 }
 
 /// What this node knows of the objects while it follows them.
@@ -73,7 +75,8 @@ fn duty_of(own: NodeId, members: &[Candidate]) -> Duty {
     if readers.is_empty() {
         let is_first = members.iter().find(|it| it.is_ready).is_some_and(|it| it.id == own);
         let is_certain = members.iter().all(|it| it.is_live);
-        return if is_first && is_certain { Duty::Remove } else { Duty::None };
+        let duty = if is_certain { Duty::Remove } else { Duty::Wait };
+        return if is_first { duty } else { Duty::None };
     }
     let first = readers.iter().find(|one| {
         let agreeing = readers.iter().filter(|other| other.settings == one.settings);
@@ -228,15 +231,35 @@ impl Ruler {
         self.kubernetes.is_some()
     }
 
+    /// What only an operator can mend.
+    fn operator_warnings(&self) -> Vec<String> {
+        if self.duty() == Duty::Wait {
+            let text = "no live node has --rules.kubernetes, but the groups of PrometheusRule \
+                        objects stay until all members are up or removed";
+            return vec![text.to_owned()];
+        }
+        let watched = self.objects.watched.lock();
+        if let Some(failure) = watched.failure() {
+            let node = &self.node_name;
+            return vec![format!(
+                "{node} cannot follow the PrometheusRule objects: {}",
+                failure.why
+            )];
+        }
+        let Some(objects) = watched.current().0 else { return Vec::new() };
+        let empty = self
+            .objects_config
+            .named()
+            .filter(|name| objects.keys().all(|it| it.namespace != *name));
+        Vec::from_iter(empty.map(|name| {
+            format!("--rules.kubernetes-namespace names {name}, which has no chosen PrometheusRule")
+        }))
+    }
+
     /// Why objects are not in effect.
     pub(super) fn object_warnings(&self, scope: &TenantScope) -> Vec<String> {
-        let mut all = Vec::new();
-        if let Some(failure) = self.objects.watched.lock().failure()
-            && *scope == TenantScope::All
-        {
-            let node = &self.node_name;
-            all.push(format!("{node} cannot follow the PrometheusRule objects: {}", failure.why));
-        }
+        let mut all =
+            if *scope == TenantScope::All { self.operator_warnings() } else { Vec::new() };
         let refusals = self.objects.refusals.lock();
         let mut refusals = refusals.iter().flatten().filter(|(_, it)| scope.has(&it.tenant));
         let named = refusals.by_ref().take(WARNINGS_MAX);
@@ -261,7 +284,7 @@ mod tests {
             ("b a a!", None),
             ("- - a", Some((2, Duty::Follow))),
             ("- - a?", None),
-            ("- - a!", None),
+            ("- - a!", Some((0, Duty::Wait))),
             ("-? - -", Some((1, Duty::Remove))),
         ];
         for (nodes, expected) in table {

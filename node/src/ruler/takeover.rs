@@ -36,7 +36,12 @@ impl Runner<'_> {
             found = find_finished(&history, first_ms, now_ms).await;
             strict.check_recent_data().await?;
         }
-        let Some(finished_ms) = found? else { return Ok(first_ms) };
+        let Some(finished_ms) = found? else {
+            if now_ms - first_ms < RECENT_MS {
+                Box::pin(self.inherit_timers(first_ms)).await;
+            }
+            return Ok(first_ms);
+        };
         let mut restored = Evaluated::new(definition.clone());
         let waiting = history.waiting_at(finished_ms).await?;
         let rules = definition.group.rules.iter();

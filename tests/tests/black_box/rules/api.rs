@@ -9,7 +9,13 @@ use super::*;
 use crate::users::{USERS, digest_of};
 
 /// Status and body.
-fn call(http: SocketAddr, method: &str, path: &str, tenant: &str, body: &str) -> (u16, String) {
+pub(super) fn call(
+    http: SocketAddr,
+    method: &str,
+    path: &str,
+    tenant: &str,
+    body: &str,
+) -> (u16, String) {
     let path = format!("/prometheus/config/v1/rules{path}");
     let headers = [("X-Scope-OrgID", tenant)];
     let request = Request {

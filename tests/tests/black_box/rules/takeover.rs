@@ -23,7 +23,11 @@ groups:
 "#;
 
 fn send(address: SocketAddr, pairs: &[(&str, &str)], value: f64) {
-    let series = [(labels(pairs), vec![(now_ms(), value)])];
+    send_at(address, pairs, now_ms(), value);
+}
+
+fn send_at(address: SocketAddr, pairs: &[(&str, &str)], time_ms: i64, value: f64) {
+    let series = [(labels(pairs), vec![(time_ms, value)])];
     wait_for("a write", LIMIT, || {
         let response = write(address, Some("shop"), &series)?;
         if response.is_success() { Ok(()) } else { Err(response.body) }
@@ -77,4 +81,27 @@ fn alerts_are_right_with_the_tenant_label_and_the_same_after_a_restart() {
     node.wait_ready();
     assert_eq!(wait_for("the alerts", LIMIT, || alerts(at.http)), before);
     assert_eq!(before[5]["annotations"]["was"], "3");
+}
+
+#[test]
+fn a_new_group_continues_the_timers_of_a_prometheus() {
+    let cluster = ClusterPlan::of(1).start();
+    let at = cluster.nodes[0].at;
+    let since = (now_ms() / 1000 - 7200) as f64;
+    for pod in ["old", "new"] {
+        send_at(at.write, &[("__name__", "down"), ("pod", pod)], now_ms() - 10_000, 1.0);
+    }
+    for pod in ["old", "gone"] {
+        let name = ("__name__", "ALERTS_FOR_STATE");
+        let pairs = [name, ("alertname", "Down"), ("pod", pod), ("prometheus_replica", "0")];
+        send_at(at.write, &pairs, now_ms() - 10_000, since);
+    }
+    let group = "name: g\ninterval: 5s\nrules: [{alert: Down, expr: down == 1, for: 1h}]";
+    wait_for("the group", LIMIT, || match api::call(at.http, "POST", "/n", "shop", group) {
+        (202, _) => Ok(()),
+        (_, why) => Err(why),
+    });
+    wait_values(at.http, "ALERTS{alertstate='firing', pod='old'}", &["1"]);
+    wait_values(at.http, "ALERTS{alertstate='pending', pod='new'}", &["1"]);
+    wait_values(at.http, "count(ALERTS)", &["2"]);
 }
