@@ -37,10 +37,10 @@ use std::ops::Range;
 
 use journal::planted;
 
-use super::scrapes::{Group, GroupScrapes, Scrape};
+use super::scrapes::{Group, GroupScrapes, Scrape, are_uneven};
 use super::{
-    DEFAULT_INTERVAL_MS, DISTANCES, DISTANCES_MIN, Distance, HISTORY_MS, JITTER_MS, LOOKBACK_MS,
-    MARGIN_MS, Pick, SLOWEST_MS, Server, ServerCopy, gap_ms, median_ms,
+    DEFAULT_INTERVAL_MS, DISTANCES, DISTANCES_MIN, Distance, HISTORY_MS, LOOKBACK_MS, MARGIN_MS,
+    Pick, SLOWEST_MS, Server, ServerCopy, gap_ms, median_ms,
 };
 use crate::read::context::ReadError;
 
@@ -207,13 +207,6 @@ impl<'c> Seen<'c> {
         self.copy.interval_ms(&self.samples).or_else(least_ms)
     }
 
-    /// Whether most of its distances differ, as they do if the exporter sets the timestamps.
-    fn is_uneven(&self) -> bool {
-        let latest = || self.copy.distances(&self.samples, DISTANCES).map(|it| it.ms);
-        let usual = |ms: i64| latest().filter(|it| (it - ms).abs() <= 2 * JITTER_MS).count();
-        self.copy.interval_ms(&self.samples).is_some_and(|ms| 2 * usual(ms) < latest().count())
-    }
-
     /// Whether another server has marked the series since this value, and it has come back.
     fn is_superseded(&self, seen: &[Seen<'_>]) -> bool {
         let has_marked = |other: &Seen<'_>| {
@@ -330,7 +323,24 @@ impl<'s> Ranking<'s> {
         found.expect("each copy's server is ranked")
     }
 
+    /// Whether the servers are twins whose exporter sets the timestamps.
+    fn is_uneven(&self) -> bool {
+        let shard = self.servers[0].server.shard;
+        let is_twin = |it: Server| it.is_labeled() && !it.is_receiver && it.shard == shard;
+        self.servers.iter().all(|it| is_twin(it.server))
+            && self.servers.iter().any(|it| are_uneven(it.scrapes, self.step.history_ms()))
+    }
+
     fn shows(&self, seen: &[Seen<'_>]) -> bool {
+        if self.is_uneven() {
+            // Such timestamps do not show the scrapes, so no server leads.
+            let mut having = seen.iter().filter(|it| it.has_value());
+            return having.clone().count() == self.servers.len()
+                || having.any(|it| {
+                    let interval_ms = it.interval_among(seen).unwrap_or(DEFAULT_INTERVAL_MS);
+                    self.step.now_ms - it.last_ms() < patience_ms(interval_ms)
+                });
+        }
         let first = &seen[0];
         let is_first = first.copy.server == self.servers[0].server;
         let is_slow = seen.iter().all(|it| it.has_value() || !it.is_current)
@@ -372,8 +382,7 @@ impl<'s> Ranking<'s> {
         })
     }
 
-    /// A series that is slower than its group, or uneven, is not old while its server could have
-    /// marked it.
+    /// A series that is slower than its group is not old while its server could have marked it.
     fn is_fresh(&self, own: &Seen<'_>, seen: &[Seen<'_>]) -> bool {
         let server = self.ranked(own);
         let gap_ms = gap_ms(self.interval_ms);
@@ -381,12 +390,10 @@ impl<'s> Ranking<'s> {
         if self.is_dropped(own, seen) {
             return false;
         }
-        let may_be_late =
-            || own.is_uneven() && self.step.now_ms - own.last_ms() < patience_ms(self.interval_ms);
         own.last_ms() >= self.fresh_ms
             || server.standing != Standing::Down
                 && own.last_ms() >= self.step.history_ms()
-                && (own.interval_among(seen).is_none_or(|ms| ms > gap_ms) || may_be_late())
+                && own.interval_among(seen).is_none_or(|ms| ms > gap_ms)
                 && later.all(|[a, b]| b.time_ms - a.time_ms <= gap_ms)
     }
 
@@ -455,9 +462,7 @@ fn standing_of(own: &Ranked<'_>, interval_ms: i64, fresh_ms: i64) -> Standing {
     let Some(last) = last.filter(|it| it.time_ms >= fresh_ms) else { return Standing::Down };
     // If two pairs have targets of the same name, each interval has several scrapes.
     let lately = own.since(last.time_ms.saturating_sub(gap_ms(interval_ms)));
-    // Series with timestamps of their own make a single scrape look like several.
-    let has_two = lately.len() > 1 && lately.iter().any(|it| it.follows_another(interval_ms));
-    match !own.server.is_labeled() || has_two && !lately.iter().any(Scrape::has_failed) {
+    match !own.server.is_labeled() || lately.len() > 1 && !lately.iter().any(Scrape::has_failed) {
         true => Standing::Steady,
         false => Standing::Returning,
     }

@@ -6,51 +6,112 @@ use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 
 use super::downsampled::downsampled_node;
-use super::world::info;
+use super::world::{info, of_server};
 use super::*;
 
-/// `a` has no good scrape during `away_ms`.
-fn containers(seed: u64, interval_ms: i64, away_ms: Range<i64>, has_markers: bool) -> Stored {
-    let mut random = StdRng::seed_from_u64(seed);
-    let firsts_ms = ["a", "b"].map(|it| (it, 20_000 + random.random_range(0..interval_ms)));
-    let mut stored = Stored::new();
-    for container in 0..[1, 2, 4, 12, 20][seed as usize % 5] {
-        let mut refreshes_ms = vec![random.random_range(0..20_000)];
-        while let Some(&last_ms @ ..1_500_000) = refreshes_ms.last() {
-            refreshes_ms.push(last_ms + random.random_range(10_000..20_000));
-        }
-        for (server, first_ms) in firsts_ms {
-            let samples = stored.entry((info(&container.to_string(), "1"), server)).or_default();
-            for time_ms in (first_ms..1_500_000).step_by(interval_ms as usize) {
-                let seen_ms = refreshes_ms[refreshes_ms.partition_point(|it| *it <= time_ms) - 1];
-                let last = samples.last().copied();
-                if server == "b" || !away_ms.contains(&time_ms) {
-                    samples.extend(last.is_none_or(|it| it.0 < seen_ms).then_some((seen_ms, 1.0)));
-                } else if has_markers && last.is_some_and(|it| it.1 == 1.0) {
-                    samples.push((time_ms, f64::from_bits(proto::STALE_NAN_BITS)));
-                }
+/// `a` has no good scrape during `away_ms`: it is down, or else its scrapes fail.
+struct Absence {
+    away_ms: Range<i64>,
+    is_down: bool,
+}
+
+/// One server's samples of a container.
+fn scraped(refreshes_ms: &[i64], scrapes_ms: &[i64], absence: &Absence) -> Vec<(i64, f64)> {
+    let Absence { away_ms, is_down } = absence;
+    let mut samples: Vec<(i64, f64)> = Vec::new();
+    let mut is_tracked = false;
+    for time_ms in scrapes_ms {
+        let next = refreshes_ms.partition_point(|it| it <= time_ms);
+        let is_away = away_ms.contains(time_ms);
+        if is_away || next == 0 || next == refreshes_ms.len() {
+            if std::mem::take(&mut is_tracked) && !(is_away && *is_down) {
+                samples.push((*time_ms, f64::from_bits(proto::STALE_NAN_BITS)));
             }
+            continue;
+        }
+        is_tracked = true;
+        let seen_ms = refreshes_ms[next - 1];
+        // Remote write skips the samples from before its start.
+        let is_skipped = *is_down && away_ms.contains(&seen_ms);
+        if !is_skipped && samples.last().is_none_or(|it| it.0 < seen_ms) {
+            samples.push((seen_ms, 1.0));
         }
     }
+    samples
+}
+
+/// Some containers run all the time. With `has_churn`, others come and go.
+fn containers(seed: u64, absence: &Absence, has_churn: bool) -> Stored {
+    let mut random = StdRng::seed_from_u64(seed);
+    let interval_ms = [10_000, 15_000, 30_000, 60_000][seed as usize % 4];
+    let mut lives_ms = vec![0..2 * END_MS; [1, 2, 4, 12, 20][seed as usize % 5]];
+    for _ in 0..8 * usize::from(has_churn) {
+        let first_ms = random.random_range(250_000..750_000);
+        lives_ms.push(first_ms..first_ms + random.random_range(90_000..200_000));
+    }
+    let scrapes_ms = [(); 2].map(|()| {
+        Vec::from_iter((random.random_range(0..interval_ms)..END_MS).step_by(interval_ms as usize))
+    });
+    let mut stored = Stored::new();
+    for (number, life_ms) in lives_ms.into_iter().enumerate() {
+        let next = |ms: &i64| Some(ms + random.random_range(10_000..20_000));
+        let refreshes_ms = std::iter::successors(Some(life_ms.start + number as i64), next);
+        let refreshes_ms = Vec::from_iter(refreshes_ms.take_while(|ms| *ms < life_ms.end));
+        let name = info(&number.to_string(), "1");
+        stored.insert((name.clone(), "a"), scraped(&refreshes_ms, &scrapes_ms[0], absence));
+        let never = Absence { away_ms: 0..0, is_down: false };
+        stored.insert((name, "b"), scraped(&refreshes_ms, &scrapes_ms[1], &never));
+    }
+    stored.retain(|_, samples| !samples.is_empty());
     stored
+}
+
+fn absences() -> impl Iterator<Item = (u64, Absence)> {
+    let all = [0..700_000, 400_000..410_000, 400_000..500_000, 400_000..900_000, 400_000..END_MS];
+    let each = all.into_iter().flat_map(|it| [(it.clone(), false), (it, true)]);
+    each.flat_map(|(away_ms, is_down)| {
+        (0..20).map(move |seed| (seed, Absence { away_ms: away_ms.clone(), is_down }))
+    })
+}
+
+fn shown(node: &PairNode) -> Points {
+    node.graph("info", 380_000, 1_000_000, 2_000)
 }
 
 #[test]
 fn all_series_show_while_the_first_server_comes_or_goes() {
-    let absences =
-        [0..700_000, 400_000..410_000, 400_000..500_000, 400_000..900_000, 400_000..1_500_000];
-    for (seed, interval_ms) in (0..20).zip([10_000, 15_000, 30_000, 60_000].into_iter().cycle()) {
-        for (away_ms, has_markers) in absences.iter().flat_map(|it| [(it, false), (it, true)]) {
-            let stored = containers(seed, interval_ms, away_ms.clone(), has_markers);
-            let node = PairNode::with(&stored, false);
-            let times = TimeRange { start_ms: 0, end_ms: 1_500_000 };
-            let exported = PairNode::with(&node.export("info", times, Aggregate::Average).0, false);
-            let coarse = downsampled_node(&stored);
-            for (reader, node) in [("query", node), ("export", exported), ("5m", coarse)] {
-                let found = node.graph("count(info) or vector(0)", 380_000, 1_000_000, 2_000);
-                let wrong = found.iter().find(|(_, count)| count[""] != (stored.len() / 2) as f64);
-                assert_eq!(wrong, None, "{reader} {seed}: {away_ms:?}, markers: {has_markers}");
-            }
+    for (seed, absence) in absences() {
+        let stored = containers(seed, &absence, false);
+        let expected = shown(&PairNode::with(&of_server(&stored, "b"), false));
+        let node = PairNode::with(&stored, false);
+        let times = TimeRange { start_ms: 0, end_ms: END_MS };
+        let exported = PairNode::with(&node.export("info", times, Aggregate::Average).0, false);
+        let coarse = downsampled_node(&stored);
+        for (reader, node) in [("query", node), ("export", exported), ("5m", coarse)] {
+            let found = shown(&node);
+            let wrong = expected.iter().find(|(time_ms, all)| found.get(time_ms) != Some(all));
+            let Absence { away_ms, is_down } = &absence;
+            assert_eq!(wrong, None, "{reader}, seed {seed}: {away_ms:?}, down: {is_down}");
+        }
+    }
+}
+
+#[test]
+fn a_container_shows_without_a_break_from_its_start_until_soon_after_its_end() {
+    for (seed, absence) in absences() {
+        let stored = containers(seed, &absence, true);
+        let found = shown(&PairNode::with(&stored, false));
+        let expected = shown(&PairNode::with(&of_server(&stored, "b"), false));
+        let case = format!("seed {seed}: {:?}, down: {}", absence.away_ms, absence.is_down);
+        for name in BTreeSet::from_iter(expected.values().flat_map(|it| it.keys())) {
+            let [found, expected] = [&found, &expected].map(|all| {
+                Vec::from_iter(all.iter().filter(|it| it.1.contains_key(name)).map(|it| *it.0))
+            });
+            let has_break = found.array_windows().any(|[a, b]| b - a > 2_000);
+            let late_ms = found.last().unwrap_or(&0) - expected[expected.len() - 1];
+            let begins_in_time = found.first().is_some_and(|ms| *ms <= expected[0]);
+            assert!(begins_in_time && !has_break, "{name}, {case}: {found:?}");
+            assert!((0..150_000).contains(&late_ms), "{name}, {case}: {late_ms} ms late");
         }
     }
 }
