@@ -24,6 +24,8 @@ pub(super) const WAITING: &str = "granary_rule_waiting_seconds";
 const RESUME_MS: i64 = 30_000;
 /// The first evaluation time of an object's group is within so many seconds of its creation.
 const FIRST_SECONDS_MAX: i64 = 40;
+/// Slower groups do not start early: their inputs may be new too, and a false alert would last.
+const EARLY_INTERVAL_MS_MAX: i64 = 5 * 60_000;
 
 /// A group and what follows from its tenant's other groups.
 pub(super) struct Definition {
@@ -92,11 +94,12 @@ impl Ruler {
     }
 }
 
-/// Spreads groups over their interval. Those of a new object also run soon, whatever their
-/// interval, because its author learns only then whether they work.
+/// Spreads groups over their interval. Those of a new object also run soon, because its author
+/// learns only then whether they work.
 fn offset_ms(key: &GroupKey, created_ms: i64, interval_ms: i64) -> i64 {
     let interval = interval_ms / 1000;
-    let (first, spread) = match is_of_object(&key.namespace) {
+    let (first, spread) = match is_of_object(&key.namespace) && interval_ms <= EARLY_INTERVAL_MS_MAX
+    {
         true => (created_ms / 1000 + 1, interval.min(FIRST_SECONDS_MAX)),
         false => (0, interval),
     };
@@ -279,13 +282,17 @@ mod tests {
     }
 
     #[test]
-    fn the_groups_of_an_object_are_spread_over_the_seconds_after_their_creation() {
+    fn the_groups_of_a_new_object_run_soon_unless_they_are_slow() {
         let created_ms = 1_800_000_123_456;
-        let waits = BTreeSet::from_iter((0..500).map(|number| {
-            let namespace = "PrometheusRule:a/b".to_owned();
-            let key = GroupKey { tenant: "a".to_owned(), namespace, name: number.to_string() };
-            (offset_ms(&key, created_ms, 3_600_000) - created_ms).rem_euclid(3_600_000) / 1000
-        }));
-        assert_eq!(waits, (0..FIRST_SECONDS_MAX).collect());
+        let [usual, slow] = [300_000, 3_600_000].map(|interval_ms| {
+            BTreeSet::from_iter((0..500).map(|number| {
+                let namespace = "PrometheusRule:a/b".to_owned();
+                let key = GroupKey { tenant: "a".to_owned(), namespace, name: number.to_string() };
+                (offset_ms(&key, created_ms, interval_ms) - created_ms).rem_euclid(interval_ms)
+                    / 1000
+            }))
+        });
+        assert_eq!(usual, (0..FIRST_SECONDS_MAX).collect());
+        assert!(slow.range(..FIRST_SECONDS_MAX).count() < 15, "{slow:?}");
     }
 }

@@ -9,14 +9,19 @@ use proto::{Labels, LabelsBuilder};
 use rules::{ALERTS_FOR_STATE, SavedAlert};
 
 use super::board::Outcome;
+use super::missed::USUAL_DELAY_MS;
 use super::runner::Runner;
 use super::schedule::Patience;
 use super::source::{TenantSource, quoted};
+
+/// Prometheus' default, which may be longer than that of granary's flag.
+const DEFAULT_INTERVAL_MS: i64 = 60_000;
 
 impl Runner<'_> {
     /// A failed query only restarts the timers, so it never holds up the group.
     pub(super) async fn inherit_timers(&mut self, time_ms: i64) {
         let definition = self.finished.definition.clone();
+        let data_ms = time_ms - definition.group.query_offset_ms;
         for (at, rule) in definition.group.rules.iter().enumerate() {
             if rule.alerting.as_ref().is_none_or(|it| it.for_ms == 0) {
                 continue;
@@ -24,11 +29,12 @@ impl Runner<'_> {
             let source =
                 TenantSource::new(self.ruler, &definition, Patience::WithoutBucket).one_by_one();
             let mut options = source.own_options();
-            let interval = Duration::from_millis(definition.interval_ms.unsigned_abs());
-            options.lookback = options.lookback.saturating_add(interval);
+            // A server that has stopped leaves an outdated timer.
+            let fresh_ms = definition.interval_ms.max(DEFAULT_INTERVAL_MS) + USUAL_DELAY_MS;
+            options.lookback = Duration::from_millis(fresh_ms.unsigned_abs());
             let replica_labels = std::mem::take(&mut options.replica_labels);
             let query = format!("{ALERTS_FOR_STATE}{{alertname={}}}", quoted(&rule.name));
-            let Ok((others, _)) = source.ask(&query, time_ms, options).await else { return };
+            let Ok((others, _)) = source.ask(&query, data_ms, options).await else { return };
             if others.samples.is_empty() {
                 continue;
             }
@@ -61,7 +67,9 @@ fn timers_of<'l>(
         for external in [METRIC_NAME, "prometheus"] {
             let mut own = LabelsBuilder::from_labels(labels);
             let added = replica_labels.iter().map(String::as_str).chain([METRIC_NAME, external]);
-            added.for_each(|name| own.remove(name));
+            // For a label that expands to nothing, Prometheus writes its template.
+            let empty = labels.iter().filter(|(_, value)| value.contains("{{")).map(|it| it.0);
+            added.chain(empty).for_each(|name| own.remove(name));
             let Some(own) = own.build().ok().filter(|it| alerts.contains(it)) else { continue };
             let active_ms = (seconds * 1000.0) as i64;
             let alert = saved.entry(own).or_insert(SavedAlert { active_ms, kept_ms: None });
@@ -88,7 +96,7 @@ mod tests {
             ("__name__=s pod=b", 10.0),
             ("__name__=s pod=c replica=0", f64::NAN),
             ("__name__=s container=x pod=d replica=0", 10.0),
-            ("__name__=s pod=e prometheus=p replica=0", 20.0),
+            ("__name__=s pod=e prometheus=p replica=0 team={{$x}}", 20.0),
             ("__name__=s pod=e prometheus=q replica=0", 10.0),
         ];
         let others = others.map(|(text, seconds)| (labels(text), seconds));

@@ -96,6 +96,10 @@ fn a_new_group_continues_the_timers_of_a_prometheus() {
         let pairs = [name, ("alertname", "Down"), ("pod", pod), ("prometheus_replica", "0")];
         send_at(at.write, &pairs, now_ms() - 10_000, since);
     }
+    // Its server has stopped.
+    let name = ("__name__", "ALERTS_FOR_STATE");
+    let pairs = [name, ("alertname", "Down"), ("pod", "new"), ("prometheus_replica", "1")];
+    send_at(at.write, &pairs, now_ms() - 120_000, since);
     let group = "name: g\ninterval: 5s\nrules: [{alert: Down, expr: down == 1, for: 1h}]";
     wait_for("the group", LIMIT, || match api::call(at.http, "POST", "/n", "shop", group) {
         (202, _) => Ok(()),

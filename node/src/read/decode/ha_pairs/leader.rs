@@ -33,11 +33,13 @@
 //! shown    v1   v1   v1    v1   v2    v2   v2
 //! ```
 
+mod uneven;
+
 use std::ops::Range;
 
 use journal::planted;
 
-use super::scrapes::{Group, GroupScrapes, Scrape, are_uneven};
+use super::scrapes::{Group, GroupScrapes, Scrape};
 use super::{
     DEFAULT_INTERVAL_MS, DISTANCES, DISTANCES_MIN, Distance, HISTORY_MS, LOOKBACK_MS, MARGIN_MS,
     Pick, SLOWEST_MS, Server, ServerCopy, gap_ms, median_ms,
@@ -323,23 +325,9 @@ impl<'s> Ranking<'s> {
         found.expect("each copy's server is ranked")
     }
 
-    /// Whether the servers are twins whose exporter sets the timestamps.
-    fn is_uneven(&self) -> bool {
-        let shard = self.servers[0].server.shard;
-        let is_twin = |it: Server| it.is_labeled() && !it.is_receiver && it.shard == shard;
-        self.servers.iter().all(|it| is_twin(it.server))
-            && self.servers.iter().any(|it| are_uneven(it.scrapes, self.step.history_ms()))
-    }
-
     fn shows(&self, seen: &[Seen<'_>]) -> bool {
         if self.is_uneven() {
-            // Such timestamps do not show the scrapes, so no server leads.
-            let mut having = seen.iter().filter(|it| it.has_value());
-            return having.clone().count() == self.servers.len()
-                || having.any(|it| {
-                    let interval_ms = it.interval_among(seen).unwrap_or(DEFAULT_INTERVAL_MS);
-                    self.step.now_ms - it.last_ms() < patience_ms(interval_ms)
-                });
+            return self.shows_uneven(seen);
         }
         let first = &seen[0];
         let is_first = first.copy.server == self.servers[0].server;

@@ -2,13 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{DISTANCES_MIN, MARGIN_MS, Server, ServerCopy, gap_ms};
+use super::{MARGIN_MS, Server, ServerCopy, gap_ms};
 use crate::read::context::ReadError;
-
-/// So many distances show whether a group is uneven.
-const UNEVEN_DISTANCES: usize = 16;
-/// A busy server can begin a scrape this late.
-const LATE_SCRAPE_MS: i64 = 300;
 
 /// The selected series of one metric and one target.
 pub trait Group {
@@ -79,20 +74,6 @@ impl Scrape {
         self.partners |= other.partners;
         self.distance_ms_max = self.distance_ms_max.max(other.distance_ms_max);
     }
-}
-
-/// Whether the exporter sets the timestamps, as cAdvisor does: most of the latest distances are no
-/// multiple of their median.
-pub(super) fn are_uneven(scrapes: &[Scrape], from_ms: i64) -> bool {
-    let known = scrapes.iter().rev().filter_map(|it| Some(it.time_ms - it.previous_ms(from_ms)?));
-    let mut latest = [0; UNEVEN_DISTANCES];
-    let count = latest.iter_mut().zip(known).map(|(it, ms)| *it = ms).count();
-    let latest = &mut latest[..count];
-    latest.sort_unstable();
-    let Some(median_ms) = latest.get(count / 2).map(|ms| (*ms).max(1)) else { return false };
-    let jitter_ms = LATE_SCRAPE_MS.min(median_ms / 10);
-    let odd = latest.iter().filter(|ms| (*ms + jitter_ms) % median_ms > 2 * jitter_ms).count();
-    odd > DISTANCES_MIN && 2 * odd > count
 }
 
 /// Servers that share a bit merely count as a pair.

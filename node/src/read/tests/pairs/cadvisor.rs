@@ -44,19 +44,19 @@ fn scraped(refreshes_ms: &[i64], scrapes_ms: &[i64], absence: &Absence) -> Vec<(
 fn containers(seed: u64, absence: &Absence, has_churn: bool) -> Stored {
     let mut random = StdRng::seed_from_u64(seed);
     let interval_ms = [10_000, 15_000, 30_000, 60_000][seed as usize % 4];
-    let mut lives_ms = vec![0..2 * END_MS; [1, 2, 4, 12, 20][seed as usize % 5]];
+    let mut spans_ms = vec![0..2 * END_MS; [1, 2, 4, 12, 20][seed as usize % 5]];
     for _ in 0..8 * usize::from(has_churn) {
         let first_ms = random.random_range(250_000..750_000);
-        lives_ms.push(first_ms..first_ms + random.random_range(90_000..200_000));
+        spans_ms.push(first_ms..first_ms + random.random_range(90_000..200_000));
     }
     let scrapes_ms = [(); 2].map(|()| {
         Vec::from_iter((random.random_range(0..interval_ms)..END_MS).step_by(interval_ms as usize))
     });
     let mut stored = Stored::new();
-    for (number, life_ms) in lives_ms.into_iter().enumerate() {
+    for (number, span_ms) in spans_ms.into_iter().enumerate() {
         let next = |ms: &i64| Some(ms + random.random_range(10_000..20_000));
-        let refreshes_ms = std::iter::successors(Some(life_ms.start + number as i64), next);
-        let refreshes_ms = Vec::from_iter(refreshes_ms.take_while(|ms| *ms < life_ms.end));
+        let refreshes_ms = std::iter::successors(Some(span_ms.start + number as i64), next);
+        let refreshes_ms = Vec::from_iter(refreshes_ms.take_while(|ms| *ms < span_ms.end));
         let name = info(&number.to_string(), "1");
         stored.insert((name.clone(), "a"), scraped(&refreshes_ms, &scrapes_ms[0], absence));
         let never = Absence { away_ms: 0..0, is_down: false };
@@ -114,4 +114,16 @@ fn a_container_shows_without_a_break_from_its_start_until_soon_after_its_end() {
             assert!((0..150_000).contains(&late_ms), "{name}, {case}: {late_ms} ms late");
         }
     }
+}
+
+#[test]
+fn an_ended_container_does_not_return_with_the_value_of_a_server_that_has_left() {
+    let mut stored = containers(0, &Absence { away_ms: 400_000..END_MS, is_down: true }, false);
+    let times_ms = [330_000, 341_000, 358_000, 372_000, 391_000, 403_000, 420_000];
+    let mut samples = Vec::from(times_ms.map(|ms| (ms, ms as f64)));
+    stored.insert((info("ended", "1"), "a"), samples[..5].to_vec());
+    samples.push((435_000, f64::from_bits(proto::STALE_NAN_BITS)));
+    stored.insert((info("ended", "1"), "b"), samples);
+    let found = PairNode::with(&stored, false).graph("info{pod='ended'}", 400_000, END_MS, 1_000);
+    assert_eq!(found.keys().next_back(), Some(&434_000));
 }
