@@ -100,6 +100,7 @@ PRODUCTION = [
 RULES = [
     Check("one value loads the guide's PrometheusRule", rule_objects.install, NIGHTLY),
     Check("the objects of kube-prometheus run unchanged", rule_objects.kube_prometheus, NIGHTLY),
+    Check("an alert on absence waits for its new input", rule_objects.new_input, NIGHTLY),
     Check("an invalid object keeps its rules, and says why", rule_objects.refusals, NIGHTLY),
     Check(
         "objects lose no evaluation to edits, restarts and the API server",

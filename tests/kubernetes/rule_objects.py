@@ -146,6 +146,25 @@ def check_evaluated_once(release: Release, found: list[Object]) -> None:
     assert abs(count - expected) <= len(found) / 2, f"{count} evaluations, not {expected:.0f}"
 
 
+def new_input(release: Release) -> None:
+    recording = [{"record": "fresh", "expr": "vector(1)"}]
+    alert = [{"alert": "NoFresh", "expr": "absent(fresh)"}]
+    item = manifest("team-a", "fresh", recording, "1m")
+    alerts = [{"name": f"alert-{it}", "interval": "10s", "rules": alert} for it in range(4)]
+    item["spec"]["groups"] += alerts
+    release.api.apply("prometheusrules", item)
+
+    def evaluated() -> bool:
+        rules = [rule for it in alerts for rule in rules_of(release, "team-a", str(it["name"]))]
+        return [rule["health"] for rule in rules] == ["ok"] * len(alerts)
+
+    wait("the alerts are evaluated", evaluated, pause_seconds=1)
+    wait("their input is recorded", lambda: release.by_tenant("fresh"), pause_seconds=1)
+    assert not release.by_tenant('count_over_time(ALERTS{alertname="NoFresh"}[10m])')
+    shell("kubectl delete -n team-a prometheusrule fresh")
+    wait("they are gone", lambda: [it["name"] for it in groups(release, "team-a")] == ["targets"])
+
+
 def refusals(release: Release) -> None:
     api = release.api
     good = [{"record": "kept", "expr": "vector(1)", "labels": {"tenant_id": "cluster"}}]

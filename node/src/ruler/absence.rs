@@ -37,6 +37,12 @@ pub(super) fn in_silence(rule: &Rule, groups: &[Arc<Group>]) -> InSilence {
     }
 }
 
+/// Whether a single evaluation before its input exists would notify somebody.
+pub(super) fn fires_on_absence(rule: &Rule) -> bool {
+    rule.alerting.as_ref().is_some_and(|it| it.for_ms == 0)
+        && parse(&rule.expr).is_ok_and(|expr| calls(&expr, |name| name.starts_with("absent")))
+}
+
 fn calls(expr: &Expr, is_wanted: fn(&str) -> bool) -> bool {
     matches!(&expr.kind, ExprKind::Call { function, .. } if is_wanted(function.name))
         || expr.children().any(|child| calls(child, is_wanted))

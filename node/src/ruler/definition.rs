@@ -8,7 +8,7 @@ use proto::{Labels, TenantName};
 use rules::Group;
 
 use super::Ruler;
-use super::absence::{InSilence, in_silence};
+use super::absence::{InSilence, fires_on_absence, in_silence};
 use super::links::{are_too_many, partners, query_of_origins};
 use super::missed::USUAL_DELAY_MS;
 use super::objects::is_of_object;
@@ -24,6 +24,8 @@ pub(super) const WAITING: &str = "granary_rule_waiting_seconds";
 const RESUME_MS: i64 = 30_000;
 /// The first evaluation time of an object's group is within so many seconds of its creation.
 const FIRST_SECONDS_MAX: i64 = 40;
+/// By then, the other groups of a new object have stored their first results.
+const INPUT_WAIT_MS: i64 = FIRST_SECONDS_MAX * 1000 + 15_000;
 /// Slower groups do not start early: their inputs may be new too, and a false alert would last.
 const EARLY_INTERVAL_MS_MAX: i64 = 5 * 60_000;
 
@@ -135,6 +137,13 @@ impl Definition {
             partners: vec![OnceLock::new(); group.rules.len()],
             group,
         }
+    }
+
+    /// How long after its creation a group evaluates nothing.
+    pub(super) fn start_delay_ms(&self) -> i64 {
+        let waits =
+            is_of_object(&self.key.namespace) && self.group.rules.iter().any(fires_on_absence);
+        if waits { INPUT_WAIT_MS } else { 0 }
     }
 
     pub(super) fn has_sources(&self) -> bool {
@@ -279,6 +288,25 @@ mod tests {
             Arc::new(rules::read_group(&format!("name: g\nrules: [{{{rule}}}]")).unwrap())
         });
         assert_eq!(urgent(&groups), [true, true, true, false]);
+    }
+
+    #[test]
+    fn only_an_objects_alert_that_would_fire_at_once_waits_for_its_input() {
+        for (namespace, rule, expected_ms) in [
+            ("PrometheusRule:a/b", "alert: A, expr: absent(x)", INPUT_WAIT_MS),
+            ("PrometheusRule:a/b", "alert: A, expr: absent(x), for: 5m", 0),
+            ("PrometheusRule:a/b", "alert: A, expr: vector(1)", 0),
+            ("PrometheusRule:a/b", "record: a, expr: absent(x)", 0),
+            ("rules.yml", "alert: A, expr: absent(x)", 0),
+        ] {
+            let group = rules::read_group(&format!("name: g\nrules: [{{{rule}}}]")).unwrap();
+            let [tenant, namespace, name] = ["a", namespace, "g"].map(str::to_owned);
+            let stored = StoredGroup { created_ms: 0, from_file: false, packed: "".into() };
+            let owner = TenantName::new(&tenant).unwrap();
+            let key = GroupKey { tenant, namespace, name };
+            let definition = Definition::alone(key, &owner, &stored, group.into(), 60_000);
+            assert_eq!(definition.start_delay_ms(), expected_ms, "{rule}");
+        }
     }
 
     #[test]

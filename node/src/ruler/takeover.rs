@@ -40,7 +40,7 @@ impl Runner<'_> {
             if now_ms - first_ms < RECENT_MS {
                 Box::pin(self.inherit_timers(first_ms)).await;
             }
-            return Ok(first_ms);
+            return Ok(first_ms + definition.start_delay_ms());
         };
         let mut restored = Evaluated::new(definition.clone());
         let waiting = history.waiting_at(finished_ms).await?;
