@@ -17,8 +17,8 @@ HERE = pathlib.Path(__file__).resolve().parent
 GRANARY = "./granary"
 PROGRAMS = ["ip", "minio", "nginx", "prometheus3", "prometheus-alertmanager", "vmagent"]
 SERVERS = ["prom0", "prom1", "mirror", "monitor"]
-# The tenants that also evaluate the files of --rules.
-KUBERNETES_TENANTS = ["pair", "single"]
+# The tenants that evaluate the files of --rules, because their oracles do.
+KUBERNETES_TENANTS = ["pair", "once", "single"]
 KEY = "everyday"
 ELECTION = {
     "accept_ha_samples": True,
