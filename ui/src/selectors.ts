@@ -1,4 +1,4 @@
-/** Builds the expressions that the metrics explorer offers. */
+/** Builds the expressions that the metrics explorer offers, and the selectors of views. */
 
 import type { Metadata } from './api';
 import { labelName, metricSelector } from './format';
@@ -20,6 +20,14 @@ export function selectorOf(name: string, chosen: Chosen): string {
   });
   if (metricSelector(name) !== name) return `{${[JSON.stringify(name), ...matchers].join(', ')}}`;
   return matchers.length === 0 ? name : `${name}{${matchers.join(', ')}}`;
+}
+
+/** Adds a matcher to a selector, which may be empty; null if a comment hides the braces. */
+export function narrowed(selector: string, label: string, value: string): string | null {
+  const [whole, name, rest = '}'] = /^\s*([\w:]*)\s*(?:\{([^]*))?$/.exec(selector) ?? [];
+  if (whole === undefined) return null;
+  // A name before the braces would rule out a matcher for `__name__`.
+  return `{${labelName(label)}=${JSON.stringify(value)},${name && `__name__="${name}",`}${rest}`;
 }
 
 /** The usual way to graph a metric of this type. */

@@ -2,6 +2,7 @@
 import { MARKUP } from './views.mjs';
 
 const HOUR_MS = 3_600_000;
+const GIB = 2 ** 30;
 const NAMES = Array.from({ length: 2000 }, (_, index) => `team-${String(index).padStart(4, '0')}`);
 
 function node(name, more = {}) {
@@ -45,8 +46,21 @@ function hashrings(now) {
   ];
 }
 
-function status(rings) {
-  const members = [...rings.flatMap(({ nodes }) => nodes), node('query-0')];
+function resources({ name, live }) {
+  if (!live || name === 'granary-3') return null;
+  const isBounded = name !== 'query-0';
+  return {
+    memory_bytes: (name === 'granary-1' ? 7 : 2) * GIB,
+    memory_limit_bytes: isBounded ? 8 * GIB : null,
+    disk_bytes: 30 * GIB,
+    disk_free_bytes: isBounded ? (name === 'granary-2' ? 0 : 90) * GIB : null,
+  };
+}
+
+function status(rings, params) {
+  const members = [...rings.flatMap(({ nodes }) => nodes), node('query-0')].map((member) =>
+    params.get('resources') === 'true' ? { ...member, resources: resources(member) } : member,
+  );
   return {
     node: { id: 'id-granary-0', name: 'granary-0', version: '0.0.0', ready: true, phase: 'ready' },
     cluster: { leader: 'id-granary-1', lease_valid: true, members },
@@ -217,7 +231,7 @@ export function viewRoutes() {
   const queries = Array.from({ length: 20 }, (_, at) => query(at, now));
   const coverage = { time_ms: now, nodes_missing: 2, nodes_missing_names: ['hard-1', MARKUP] };
   return {
-    '/api/v1/granary/status': () => [200, status(rings)],
+    '/api/v1/granary/status': (params) => [200, status(rings, params)],
     '/api/v1/granary/ring': () => [200, { lease_valid: true, has_left: false, hashrings: rings }],
     '/api/v1/granary/usage': (params) => {
       const only = params.get('tenant');

@@ -5,7 +5,7 @@ import { readFile } from 'node:fs/promises';
 const DIST = new URL('../dist/', import.meta.url);
 const CSP = "default-src 'self'; style-src 'self' 'unsafe-inline'";
 const VIEWS = ['/alerts', '/cluster', '/tenants', '/queries', '/cardinality', '/blocks', '/flags'];
-const PAGES = ['/graph', '/query', ...VIEWS];
+const PAGES = ['/graph', '/query', '/usage', ...VIEWS];
 const TYPES = {
   html: 'text/html; charset=utf-8',
   js: 'text/javascript',

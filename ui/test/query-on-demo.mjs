@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFile } from 'node:fs/promises';
 import { editor, needChromium, rows, withBrowser, withPage } from './browser.mjs';
 import { until, write } from './nodes.mjs';
-import { checkAccess, follow, look, MARKUP, open, shown, useFreshPage } from './views.mjs';
+import { checkAccess, follow, look, MARKUP, open, shown, tiles, useFreshPage } from './views.mjs';
 
 const BASE = process.env.BASE_URL;
 const NATIVE = 'sum(rate(rpc_duration_seconds[5m]))';
@@ -302,6 +302,11 @@ const cases = {
       await open(page, `${BASE}/${view}`);
       await checkAccess(page, view);
     }
+    await open(page, `${BASE}/tenants?tenant=a`);
+    await page.locator('.trend').waitFor();
+    assert.match((await tiles(page))['Stored'], /^[1-9][\d.,]* [KM]iB$/);
+    await open(page, `${BASE}/cluster`);
+    await page.locator('.resource', { hasText: 'free' }).nth(5).waitFor();
   },
 
   async 'usage has a chart, sorts, finds unused metrics and previews a rule'(page) {
@@ -314,7 +319,11 @@ const cases = {
     await until('there are blocks', async () =>
       /Bytes per day/.test(await open(page, `${BASE}/usage?tenant=a&limit=1000`)),
     );
+    await page.locator('.growth[aria-busy=false]').waitFor();
     assert.ok((await page.locator('.columns div div:visible').count()) > 0);
+    const [largest] = await page.locator('.layers li').allInnerTexts();
+    assert.ok(largest.startsWith(`${(await column(2))[0]} `), largest);
+    assert.equal((await tiles(page))['Unused'], 'no total yet');
     await review(page, 'usage');
     const byBytes = await column(2);
     await after(() => page.getByLabel('Sort by').selectOption('name'));
@@ -322,13 +331,14 @@ const cases = {
     assert.deepEqual(await column(2), [...byBytes].sort());
     await after(() => page.getByText('Only unused').click());
     assert.ok(byBytes.includes('up') && !(await column(2)).includes('up'));
-    assert.deepEqual([...new Set(await column(7))], ['unused']);
+    assert.match([...new Set(await column(7))].join(), /^unused for \d+ (s|min)$/);
     await follow(page, page.locator('.costs .series a').first());
     const preview = await after(() => page.getByLabel('Preview').selectOption('drop'));
     assert.match(preview, /would save .* a day[^]*action: drop/);
     await review(page, 'usage-preview');
     await open(page, `${BASE}/usage?by=tenant`);
     assert.ok((await column(1)).includes('b'));
+    await page.locator('.layers li', { hasText: /^a \d/ }).waitFor();
     assert.match(await open(page, `${BASE}/usage?selector={`), /invalid parameter/);
   },
 

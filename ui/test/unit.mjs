@@ -139,3 +139,17 @@ test('what a node that goes waits for', () => {
     );
   }
 });
+
+test('a selector is narrowed to one value of a label', async () => {
+  const { narrowed } = await load('selectors');
+  const table = [
+    ['', 'job', '', '{job="",}'],
+    ['up', '__name__', 'up', '{__name__="up",__name__="up",}'],
+    ['a:b {c="{"}', 'my.label', '"', '{"my.label"="\\"",__name__="a:b",c="{"}'],
+    ['{"my.metric"}', 'job', 'api', '{job="api","my.metric"}'],
+    ['up # {', 'job', 'api', null],
+  ];
+  for (const [selector, label, value, expected] of table) {
+    assert.equal(narrowed(selector, label, value), expected);
+  }
+});

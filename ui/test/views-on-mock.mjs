@@ -8,6 +8,16 @@ import { tenantNames, tiles, VIEWS } from './views.mjs';
 const lastAsked = (mock, route) => mock.asked.findLast(({ path }) => path.endsWith(route)).params;
 const addressOf = async (link) => new URL(await link.evaluate((a) => a.href)).searchParams;
 
+const cells = async (row) => (await row.locator('td').allInnerTexts()).map((text) => text.trim());
+
+/** Runs steps while a route gives other responses. `respond` also gets the usual one. */
+async function withRoute(mock, route, respond, steps) {
+  const usual = mock.routes[route];
+  mock.routes[route] = (params) => respond(params, usual(params)[1]);
+  await steps();
+  mock.routes[route] = usual;
+}
+
 const cases = {
   async 'large views open, and markup stays text'(page, { base }) {
     // The first page of a browser also pays for its start.
@@ -42,6 +52,86 @@ const cases = {
   async 'the warnings of the status stand above the figures'(page, { base }) {
     const text = await open(page, `${base}/cluster`);
     assert.match(text, /granary-2 cannot reach granary-1[^]*is 40s behind[^]*Live nodes/);
+  },
+
+  async 'nodes show their memory and disk, if they report them'(page, mock) {
+    const used = async (name) => {
+      const row = page.locator('.nodes tr', { hasText: `${name}.granary` });
+      await row.locator('.resource', { hasNotText: '…' }).first().waitFor();
+      return (await cells(row)).slice(5, 7);
+    };
+    const none = ['no data', 'no data'];
+    await open(page, `${mock.base}/cluster`);
+    assert.deepEqual(await used('granary-0'), ['2 GiB of 8 GiB', '30 GiB, 90 GiB free']);
+    assert.deepEqual(await used('query-0'), ['2 GiB', '30 GiB']);
+    assert.deepEqual([await used('granary-3'), await used('hard-1')], [none, none]);
+    assert.deepEqual(await page.locator('.resource span.warn').allInnerTexts(), ['7 GiB']);
+    assert.deepEqual(await page.locator('.resource span.bad').allInnerTexts(), ['30 GiB']);
+    const bars = page.locator('.nodes tr', { hasText: 'granary-0' }).locator('.meter div');
+    const widths = await bars.evaluateAll((all) => all.map((bar) => bar.style.width));
+    assert.deepEqual(widths, ['25%', '25%']);
+    await checkAccess(page, 'resources');
+    await look(page, 'resources');
+    const route = '/api/v1/granary/status';
+    const [, earlier] = mock.routes[route](new URLSearchParams());
+    for (const response of [[200, earlier], [503, {}]]) {
+      const respond = (params) => (params.has('resources') ? response : [200, earlier]);
+      await withRoute(mock, route, respond, async () => {
+        await open(page, `${mock.base}/cluster`);
+        assert.deepEqual(await used('granary-0'), none);
+        assert.equal((await tiles(page))['Live nodes'], '6 of 8');
+      });
+    }
+  },
+
+  async 'tenants show their stored bytes and a trend, also beyond the first 200'(page, mock) {
+    const [day, gib] = [86_400_000, 2 ** 30];
+    const now = Date.now() - 3 * 3_600_000;
+    const span = (from, to, bytes) => ({ from_ms: now - from * day, to_ms: now - to * day, bytes });
+    const own = {
+      // Its daily bytes tripled a week ago.
+      'team-1999': { bytes: 90 * gib, spans: [span(28, 7, 21 * gib), span(7, 0, 21 * gib)] },
+      'team-1998': { bytes: 8 * gib, spans: [span(2, 0, 8 * gib)], from_ms: now - 2 * day },
+    };
+    const respond = (params, usual) => {
+      const tenants = usual.tenants
+        .filter(({ tenant }) => tenant !== 'team-1997')
+        .map((row) => ({ ...row, bytes: gib, ...own[row.tenant] }));
+      const body = { ...usual, source: 'bucket', totals: { to_ms: now }, tenants };
+      return [params.get('limit') > 200 ? 400 : 200, body];
+    };
+    const row = (name) => page.locator('.tenants tr', { hasText: name });
+    const stored = async (name) => (await cells(row(name))).slice(4, 6);
+    await withRoute(mock, '/api/v1/granary/blocks', respond, async () => {
+      await open(page, `${mock.base}/tenants`);
+      await page.locator('.tenants[aria-busy=false]').waitFor();
+      assert.equal((await tiles(page))['Stored'], '2 TiB');
+      assert.deepEqual(await stored('team-1999'), ['90 GiB', '2 GiB']);
+      assert.deepEqual(await stored('team-1998'), ['8 GiB', '4 GiB']);
+      assert.deepEqual(await stored('team-1997'), ['0 B', 'no blocks']);
+      const heights = await row('team-1999')
+        .locator('.trend div')
+        .evaluateAll((all) => all.map((bar) => Math.round(parseFloat(bar.style.height))));
+      assert.deepEqual(heights, [...Array(7).fill(33), ...Array(7).fill(100)]);
+      await page.getByLabel('Sort').selectOption('bytes');
+      assert.deepEqual((await tenantNames(page)).slice(0, 2), ['team-1999', 'team-1998']);
+      await page.getByLabel('Find tenants').fill('team-199');
+      assert.equal((await tiles(page))['Stored'], '105 GiB');
+      await checkAccess(page, 'stored');
+      await look(page, 'stored');
+    });
+  },
+
+  async 'tenants are shown although their stored bytes are unknown'(page, mock) {
+    const fail = () => [503, { error: MARKUP }];
+    await withRoute(mock, '/api/v1/granary/blocks', fail, async () => {
+      await open(page, `${mock.base}/tenants`);
+      await page.getByText(`The stored bytes are unknown: ${MARKUP}`).waitFor();
+      assert.equal((await tiles(page))['Stored'], '?');
+      assert.equal((await tenantNames(page))[0], 'team-1500');
+    });
+    await page.getByRole('button', { name: 'Refresh' }).click();
+    await page.locator('.trend').first().waitFor();
   },
 
   async 'growth counts the series that have ended but are still in memory'(page, { base }) {

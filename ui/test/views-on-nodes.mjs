@@ -99,10 +99,21 @@ async function healthyForOperator(page, base) {
   assert.equal(cluster['Writes'], 'accepted');
   assert.equal(cluster['Live nodes'], '3 of 3');
   assert.equal(cluster['Can lose'], '1 disk');
+  await page.locator('.resource', { hasText: 'free' }).nth(2).waitFor();
+  for (const row of await page.locator('.nodes tr').all()) {
+    const [memory, disk] = await row.locator('.resource').allInnerTexts();
+    assert.match(memory, /^[1-9][\d.,]* [MG]iB/);
+    assert.match(disk, /^[1-9][\d.,]* ([KMG]i)?B, [\d.,]+ [MGT]iB free/);
+  }
+  await look(page, 'healthy-cluster');
 
   const tenants = await go('Tenants');
   assert.deepEqual(await tenantNames(page), ['team-b', 'team-a']);
   assert.match(tenants, /1 sample rejected: max_label_value_length[^]*team-a[^]*\d+ of 1,000/);
+  await page.locator('.tenants[aria-busy=false]').waitFor();
+  const stored = await page.locator('[data-name=Stored]').allInnerTexts();
+  assert.match(stored.join(';'), /^[1-9][\d.,]* (Ki)?B;[1-9][\d.,]* (Ki)?B$/);
+  assert.equal(await page.locator('.trend').count(), 2);
 
   await go('Blocks');
   assert.deepEqual((await tenantNames(page)).sort(), ['team-a', 'team-b']);
@@ -158,6 +169,9 @@ async function healthyForUser(page, base) {
   assert.match(await open(page, `${base}/flags`), /Flags are not shown/);
   const texts = await onlyOwn(page, base, 'healthy');
   assert.match(texts.cluster, /Writes\naccepted/);
+  await open(page, `${base}/tenants`);
+  await page.locator('.trend').waitFor();
+  assert.equal((await tiles(page))['Stored'], await page.locator('[data-name=Stored]').innerText());
   for (const view of VIEWS.slice(1)) {
     assert.match(await open(page, `${base}/${view}?tenant=team-b`), /Error \(HTTP 403\)/);
   }
@@ -170,6 +184,7 @@ async function brokenForOperator(page, base) {
   assert.equal(cluster['Writes'], 'refused');
   assert.equal(cluster['Live nodes'], '? of 3');
   assert.equal(await page.getByText('unknown', { exact: true }).count(), 2);
+  await page.locator('.resource', { hasText: 'no data' }).nth(3).waitFor();
   await page.locator('.readiness.not-ready').waitFor();
   await look(page, 'broken-cluster');
   for (const view of VIEWS.slice(1)) {

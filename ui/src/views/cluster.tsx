@@ -7,7 +7,8 @@ import { count, plural } from './figures';
 import { differingFiles, progress, trouble } from './health';
 import type { Endpoint, Ring, RingNode, Rings, Status } from './health';
 import { Frame, Grid, Tile, when } from './parts';
-import { usePoll } from './poll';
+import { type Poll, usePoll } from './poll';
+import { ResourceCells, useResources } from './resources';
 
 const REFRESH_MS = 3000;
 
@@ -88,6 +89,7 @@ function All(props: Whole) {
   const { status, rings, uploads } = props;
   const { node, cluster, routes } = status;
   const knows = rings.lease_valid && cluster.lease_valid;
+  const known = { status, knows, resources: useResources() };
   const inRings = new Set(rings.hashrings.flatMap((ring) => ring.nodes.map(({ id }) => id)));
   const others = cluster.members.filter(({ id }) => !inRings.has(id));
   return (
@@ -108,7 +110,7 @@ function All(props: Whole) {
           <p>{text}</p>
         </Notice>
       ))}
-      <Summary {...props} knows={knows} />
+      <Summary {...props} {...known} />
       {[
         !node.ready && [`${node.name} is not ready`, node.phase],
         routes?.waits && ['The hashrings file is not in effect yet', routes.waits],
@@ -133,12 +135,12 @@ function All(props: Whole) {
       {[...rings.hashrings]
         .sort((a, b) => trouble(b) - trouble(a))
         .map((ring) => (
-          <Hashring key={ring.name} ring={ring} status={status} knows={knows} />
+          <Hashring key={ring.name} ring={ring} {...known} />
         ))}
       {others.length > 0 && (
         <section class="panel">
           <h2>Nodes without a hashring</h2>
-          <Nodes nodes={others} status={status} knows={knows} />
+          <Nodes nodes={others} {...known} />
         </section>
       )}
       {status.endpoints?.length ? <Endpoints endpoints={status.endpoints} /> : null}
@@ -186,6 +188,7 @@ function Endpoints(props: { endpoints: Endpoint[] }) {
 interface Known {
   status: Status;
   knows: boolean;
+  resources: Poll<Status>;
 }
 
 function Summary(props: Whole & Known) {
@@ -236,7 +239,8 @@ function unitOf(rings: Ring[]): string {
 }
 
 function Hashring(props: { ring: Ring } & Known) {
-  const { ring, status, knows } = props;
+  const { ring, ...known } = props;
+  const { knows } = known;
   const { name, loss } = ring;
   const tenants = [...(ring.tenant_globs ?? []), ...ring.tenants];
   const more = tenants.length - TENANTS_SHOWN;
@@ -272,7 +276,7 @@ function Hashring(props: { ring: Ring } & Known) {
       {ring.problems.map((text) => (
         <p class={`problem ${ring.takes_writes ? 'warn' : 'bad'}`}>{text}</p>
       ))}
-      <Nodes nodes={ring.nodes} shards={ring.shards} status={status} knows={knows} />
+      <Nodes nodes={ring.nodes} shards={ring.shards} {...known} />
     </section>
   );
 }
@@ -281,7 +285,7 @@ function Nodes(props: { nodes: RingNode[]; shards?: string[][] } & Known) {
   const { nodes, shards, status, knows } = props;
   const sorted = [...nodes].sort((a, b) => a.name.localeCompare(b.name, 'en', { numeric: true }));
   return (
-    <Grid headings={['Node', 'State', 'Raft', 'Zone', 'Address', '#Shards']}>
+    <Grid headings={['Node', 'State', 'Raft', 'Zone', 'Address', 'Memory', 'Disk', '#Shards']}>
       <tbody class="nodes">
         {sorted.map((node) => {
           const { id, live, state } = node;
@@ -304,6 +308,7 @@ function Nodes(props: { nodes: RingNode[]; shards?: string[][] } & Known) {
               <td>{leads ? 'leader' : node.votes && 'voter'}</td>
               <td>{node.zone}</td>
               <td>{node.address}</td>
+              <ResourceCells node={node} poll={props.resources} />
               <td class="value">{shards?.filter((owners) => owners.includes(id)).length}</td>
             </tr>
           );

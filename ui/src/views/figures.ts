@@ -1,5 +1,7 @@
 /** Counts, sizes and ages as the views write them. */
 
+export const DAY_MS = 86_400_000;
+
 const GROUPED = new Intl.NumberFormat('en', { maximumFractionDigits: 1 });
 
 /** A number with its thousands apart; small rates keep one decimal. */
@@ -36,6 +38,7 @@ export function difference(value: number): string {
 export function span(ms: number): string {
   const seconds = Math.max(0, Math.round(ms / 1000));
   if (seconds < 120) return `${seconds} s`;
+  if (ms >= 2 * DAY_MS) return `${count(Math.floor(ms / DAY_MS))} days`;
   return seconds < 7200 ? `${Math.floor(seconds / 60)} min` : `${Math.floor(seconds / 3600)} h`;
 }
 

@@ -1,5 +1,14 @@
 /** The answers of the routes `status` and `ring`, and what follows from them. */
 
+/** What a node uses. */
+export interface Resources {
+  memory_bytes: number;
+  memory_limit_bytes: number | null;
+  /** Blocks and the journal. */
+  disk_bytes: number;
+  disk_free_bytes: number | null;
+}
+
 /** A member of the cluster. Nodes that only answer queries are in no hashring. */
 export interface Member {
   id: string;
@@ -9,6 +18,8 @@ export interface Member {
   live: boolean;
   /** A short hash for each kind of file. */
   files?: Record<string, string>;
+  /** Only on request. Nodes that are down and older nodes report none. */
+  resources?: Resources | null;
 }
 
 /** A member in its hashring. */

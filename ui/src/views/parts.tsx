@@ -9,9 +9,15 @@ import { showInstant } from '../time';
 import { change, graphHref, href, pageNumber, param } from './address';
 import { count, plural } from './figures';
 import type { Poll } from './poll';
+import { NEAR } from './usage';
 
 /** The colour of a figure. Its words say the same. */
 export type Tone = 'good' | 'warn' | 'bad' | '';
+
+/** The tone for the used share of a limit. */
+export function toneOf(share: number): Tone {
+  return share >= 1 ? 'bad' : share >= NEAR ? 'warn' : '';
+}
 
 /** A time to the second, in the chosen zone. The greatest integers stand for an open end. */
 export function when(ms: number): string {

@@ -1,12 +1,13 @@
-/** The view of tenants: use against limits, refusals, and HA pairs. */
+/** The view of tenants: use against limits, stored bytes, refusals, and HA pairs. */
 
 import { getJson } from '../api';
 import { change, href, param } from './address';
-import { ago, count, plural, sum } from './figures';
+import { ago, count, plural, size, sum } from './figures';
 import { Pairs } from './pairs';
 import { Choice, chosen, firstRow, Frame, Grid, Meter, Missing } from './parts';
-import { Onward, Pager, Search, Tile, type Coverage } from './parts';
-import { usePoll } from './poll';
+import { Onward, Pager, Search, Tile, toneOf, type Coverage } from './parts';
+import { type Poll, usePoll } from './poll';
+import { bytesOf, type Stored, Trend, TREND_DAYS, useStored } from './stored';
 import { fullness, NEAR, refusalsOf, severity, urgency, type Refusal, type Usage } from './usage';
 import type { NodeLoad, Placement } from './usage';
 
@@ -25,7 +26,18 @@ const SORTS = {
   series: 'series',
   samples_per_second: 'samples/s',
   queries_per_second: 'queries/s',
+  bytes: 'stored bytes',
 };
+
+const HEADINGS = [
+  'Tenant',
+  'Series, with copies',
+  'Samples/s',
+  'Running queries',
+  'Stored',
+  `Per day, last ${TREND_DAYS} days`,
+  '',
+];
 
 /** For each kind of refusal: what it counts, and what became of it. */
 const KINDS: Record<string, [string, string]> = {
@@ -45,11 +57,17 @@ interface Answer extends Coverage {
 export function Tenants() {
   const tenant = param('tenant');
   const hashring = param('hashring');
+  const poll = usePoll(href('api/v1/granary/usage', { tenant }), REFRESH_MS, getJson<Answer>);
+  const stored = useStored(tenant);
+  function refresh(): void {
+    poll.refresh();
+    stored.refresh();
+  }
   return (
     <Frame
       title="Tenants"
       tenant={tenant}
-      poll={usePoll(href('api/v1/granary/usage', { tenant }), REFRESH_MS, getJson<Answer>)}
+      poll={{ ...poll, refresh }}
       controls={
         !tenant && (
           <>
@@ -63,12 +81,12 @@ export function Tenants() {
           </>
         )
       }
-      body={(answer) => <List answer={answer} />}
+      body={(answer) => <List answer={answer} stored={stored} />}
     />
   );
 }
 
-function matching(answer: Answer): Usage[] {
+function matching(answer: Answer, stored?: Stored): Usage[] {
   const search = param('search');
   const hashring = param('hashring');
   const sort = chosen('sort', SORTS);
@@ -78,18 +96,19 @@ function matching(answer: Answer): Usage[] {
   // The node sorts by name.
   if (sort === 'name') return found;
   return found
-    .map((usage) => ({
-      usage,
-      key: sort === 'worst' ? urgency(usage, answer.time_ms) : usage[sort],
-    }))
+    .map((usage) => {
+      if (sort === 'bytes') return { usage, key: bytesOf(stored, usage.tenant) };
+      return { usage, key: sort === 'worst' ? urgency(usage, answer.time_ms) : usage[sort] };
+    })
     .sort((a, b) => b.key - a.key || b.usage.series - a.usage.series)
     .map(({ usage }) => usage);
 }
 
-function List(props: { answer: Answer }) {
+function List(props: { answer: Answer; stored: Poll<Stored> }) {
   const { answer } = props;
+  const { data: stored, error, busy } = props.stored;
   const nowMs = answer.time_ms;
-  const found = matching(answer);
+  const found = matching(answer, stored);
   const first = firstRow(found.length, ROWS);
   const refused = found.filter((usage) => urgency(usage, nowMs) >= 2).length;
   const near = found.filter((usage) => fullness(usage) >= NEAR).length;
@@ -112,11 +131,17 @@ function List(props: { answer: Answer }) {
         />
         <Tile name="Series in memory" value={total('series')} note="including copies" />
         <Tile name="Samples/s" value={total('samples_per_second')} />
+        <Tile
+          name="Stored"
+          value={stored ? size(sum(found, (usage) => bytesOf(stored, usage.tenant))) : '?'}
+          note={stored?.source === 'local' ? 'by these tenants, with copies' : 'by these tenants'}
+        />
       </dl>
-      <section class="panel usage">
-        <Grid headings={['Tenant', 'Series, with copies', 'Samples/s', 'Running queries', '']}>
+      <section class="panel usage tenants" aria-busy={busy}>
+        {error && <p class="problem warn">The stored bytes are unknown: {error.message}</p>}
+        <Grid headings={HEADINGS}>
           {found.slice(first, first + ROWS).map((usage) => (
-            <Row key={usage.tenant} usage={usage} nowMs={nowMs} isAlone={found.length === 1} />
+            <Row key={usage.tenant} {...{ usage, stored, nowMs }} isAlone={found.length === 1} />
           ))}
         </Grid>
         {found.length === 0 && <p class="nothing">No matching tenant has written recently.</p>}
@@ -166,8 +191,8 @@ function nodesOf(placement: Placement | null, isAlone: boolean): string {
   return parts.join(', ') + (moving ? ' (moving)' : '');
 }
 
-function Row(props: { usage: Usage; nowMs: number; isAlone: boolean }) {
-  const { usage, nowMs } = props;
+function Row(props: { usage: Usage; stored?: Stored; nowMs: number; isAlone: boolean }) {
+  const { usage, stored, nowMs } = props;
   const { tenant, limits } = usage;
   const own = href('tenants', { tenant });
   const refusals = refusalsOf(usage).sort((a, b) => severity(b, nowMs) - severity(a, nowMs));
@@ -192,13 +217,15 @@ function Row(props: { usage: Usage; nowMs: number; isAlone: boolean }) {
           limit={limits.max_concurrent_queries}
           note={` (${count(usage.queries_per_second)}/s)`}
         />
+        <td data-name="Stored">{stored ? size(bytesOf(stored, tenant)) : '?'}</td>
+        <td data-name="Per day">{stored ? <Trend stored={stored} tenant={tenant} /> : '?'}</td>
         <td class="value">
           <Onward tenant={tenant} except="Tenants" />
         </td>
       </tr>
       {shown.length > 0 && (
         <tr>
-          <td colSpan={5}>
+          <td colSpan={HEADINGS.length}>
             {shown.map((refusal) => (
               <RefusalLine refusal={refusal} nowMs={nowMs} />
             ))}
@@ -215,7 +242,7 @@ function Row(props: { usage: Usage; nowMs: number; isAlone: boolean }) {
 function Use(props: { name: string; used: number; limit: number | null; note?: string }) {
   const { used, limit } = props;
   const share = limit ? used / limit : 0;
-  const tone = share >= 1 ? 'bad' : share >= NEAR ? 'warn' : '';
+  const tone = toneOf(share);
   return (
     <td data-name={props.name}>
       <span class={tone}>{count(used)}</span>
