@@ -120,7 +120,9 @@ fn run(
         ("usage", arguments) => finish(usage::run(arguments, wall_clock_ms())),
         ("query", arguments) => finish(query::run(arguments, wall_clock_ms())),
         ("import", arguments) => finish(import::run(arguments, wall_clock_ms)),
-        (name, arguments) => finish(text_of(name, arguments).and_then(|text| print(&text))),
+        (name, arguments) => {
+            finish(text_of(name, arguments, wall_clock_ms).and_then(|text| print(&text)))
+        }
     }
 }
 
@@ -135,7 +137,7 @@ fn passed_on(matches: &ArgMatches) -> Vec<String> {
 }
 
 /// The output of a command that only prints.
-fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
+fn text_of(name: &str, arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<String, CliError> {
     match name {
         "version" => Ok(format!("granary {}\n", env!("CARGO_PKG_VERSION"))),
         "completions" => Ok(completions::text_of(arguments)),
@@ -143,7 +145,7 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
         "login" => login::login(arguments),
         "logout" => login::logout(arguments),
         "whoami" => login::whoami(arguments),
-        "series" => series::text_of(arguments),
+        "series" => series::text_of(arguments, now_ms()),
         "pairs" => pairs::text_of(arguments),
         "queries" => queries::text_of(arguments),
         "cluster" => match chosen(arguments) {
@@ -154,7 +156,7 @@ fn text_of(name: &str, arguments: &ArgMatches) -> Result<String, CliError> {
         "retention" => retention::text_of(arguments),
         "snapshot" => snapshot::text_of(arguments),
         "ring" => ring::text_of(arguments),
-        "bucket" => bucket::text_of(arguments),
+        "bucket" => bucket::text_of(arguments, now_ms),
         "tenant" => tenant::text_of(arguments),
         other => Err(CliError::Usage(format!("the command {other} does nothing"))),
     }

@@ -391,8 +391,10 @@ impl RequestWriter {
     /// Appends a series with its samples (timestamp in ms, value).
     pub fn series(&mut self, labels: &Labels, samples: &[(i64, f64)]) {
         let mut series = labels.as_bytes().to_vec();
+        let mut sample = Vec::new();
         for (timestamp, value) in samples {
-            let mut sample = vec![0x09];
+            sample.clear();
+            sample.push(0x09);
             sample.extend_from_slice(&value.to_bits().to_le_bytes());
             sample.push(0x10);
             put_uvarint(&mut sample, *timestamp as u64);

@@ -16,6 +16,7 @@ pub mod gcs;
 pub mod http;
 pub mod machine;
 pub mod minio;
+pub mod mock;
 pub mod nginx;
 pub mod node;
 pub mod parts;

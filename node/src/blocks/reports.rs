@@ -24,6 +24,11 @@ pub(super) fn deletions_of_series(state: &ClusterState) -> impl Iterator<Item = 
                  ({id}), at {}",
                 time(deletion.final_ms)
             )),
+            DeletionPhase::Pending if deletion.correction.is_some() => Some(format!(
+                "the old samples that the correction {id} of tenant {tenant} has replaced, at {}; \
+                 `granary series undo {id}` brings them back, and deletes the new ones",
+                time(deletion.final_ms)
+            )),
             DeletionPhase::Pending => Some(format!(
                 "{what}, at {}; `granary series undo {id}` keeps them",
                 time(deletion.final_ms)

@@ -1,6 +1,5 @@
 //! `granary bucket ...`.
 
-use std::io::{IsTerminal, Write};
 use std::path::Path;
 
 use clap::{Arg, ArgMatches};
@@ -13,10 +12,12 @@ use tokio::runtime::Runtime;
 
 use super::admin::Question;
 use super::grid::{Grid, printable};
+use super::progress::Bar;
 use super::restore::{TO_BE_DELETED, section};
 use super::settings::read_file;
 use super::{CliError, chosen};
 
+pub(super) mod check;
 pub(super) mod claim;
 mod own;
 pub(super) mod trash;
@@ -62,7 +63,7 @@ impl Report {
 }
 
 /// What `granary bucket ...` prints.
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
+pub(super) fn text_of(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<String, CliError> {
     match chosen(arguments) {
         ("show", arguments) => Question::get(arguments, &["bucket"])?.ask(text),
         ("adopt", arguments) => adopt(arguments),
@@ -75,6 +76,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                 report.after("blocks that name no tenant are left out again\n")
             })
         }
+        ("check", arguments) => check::text_of(arguments, now_ms),
         ("claim", arguments) => claim::text_of(arguments),
         ("forget", arguments) => {
             let question = Question::post(arguments, &["bucket", "forget"])?;
@@ -274,18 +276,13 @@ pub(super) fn warn(bucket: &Bucket) {
 /// Verifies the whole bucket from here.
 fn verify(arguments: &ArgMatches) -> Result<String, CliError> {
     let (bucket, runtime) = open_bucket(arguments)?;
-    let shows_progress = std::io::stderr().is_terminal();
+    let bar = Bar::default();
     let mut all_blocks = 0;
     let verified = runtime.block_on(verify_bucket(&bucket, |done, all| {
         all_blocks = all;
-        if shows_progress {
-            // If nobody can see it, the work goes on.
-            let _ = write!(std::io::stderr(), "\r{done} of {all} blocks ");
-        }
+        bar.show(done as f64 / all.max(1) as f64, &format!("{done} of {all} blocks"));
     }));
-    if shows_progress {
-        eprintln!();
-    }
+    bar.clear();
     warn(&bucket);
     let faults = verified.map_err(|error| CliError::Failed(error.to_string()))?;
     if faults.is_empty() {

@@ -13,7 +13,7 @@ use super::admin::saved_session;
 use super::command::asks_a_node;
 use super::grid::printable;
 use super::remote::{Remote, naming, url_of};
-use super::times::time_ms;
+use super::times::{self, time_ms};
 use super::{CliError, print, runtime};
 use crate::backfill::date;
 
@@ -49,11 +49,8 @@ pub(super) fn command() -> Command {
             .long("old-tenant")
             .value_name("NAME")
             .help("Tenant header for the old system [default: --tenant]"),
-        Arg::new("start")
-            .long("start")
-            .value_name("TIME")
-            .help("First time, in RFC 3339 or Unix seconds [default: an hour before --end]"),
-        Arg::new("end").long("end").value_name("TIME").help("Last time [default: 5 minutes ago]"),
+        times::argument("start", "First time [default: an hour before --end]"),
+        times::argument("end", "Last time [default: 5 minutes ago]"),
         Arg::new("step")
             .long("step")
             .value_name("DURATION")
@@ -95,8 +92,8 @@ struct Times {
 
 impl Times {
     fn of(arguments: &ArgMatches, now_ms: i64) -> Result<Times, CliError> {
-        let end_ms = time_ms(arguments, "end")?.unwrap_or(now_ms - SETTLED_MS);
-        let start_ms = time_ms(arguments, "start")?.unwrap_or(end_ms - LENGTH_MS);
+        let end_ms = time_ms(arguments, "end", now_ms)?.unwrap_or(now_ms - SETTLED_MS);
+        let start_ms = time_ms(arguments, "start", now_ms)?.unwrap_or(end_ms - LENGTH_MS);
         let step_ms = match arguments.get_one::<String>("step") {
             Some(text) => parse_duration_ms(text).ok().filter(|ms| *ms > 0 && ms % 1_000 == 0),
             None => Some(((end_ms - start_ms) / STEPS / 15_000).max(1) * 15_000),

@@ -1,7 +1,7 @@
 //! What `import --replace` and `rules backfill --replace` share: they begin a correction, upload
 //! its revision, show what would change, and finish it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use std::time::Duration;
 use clap::{Arg, ArgAction, ArgMatches};
 use cluster::state::{Backup, REVISION_LABEL};
 use journal::files::OsFiles;
+use proto::labels::METRIC_NAME;
 use proto::{Labels, STALE_NAN_BITS, TenantName};
 use serde::Deserialize;
 use storage::bucket::ClusterRecord;
@@ -139,6 +140,19 @@ impl Scope<'_> {
             date(self.times.start),
             date(self.times.end)
         )
+    }
+
+    /// The metrics that have samples here, as far as the user may read them.
+    pub(super) fn metrics(&self) -> BTreeSet<String> {
+        let found = Question::below_api(self.arguments, &["label", METRIC_NAME, "values"]);
+        let found = found.and_then(|question| {
+            let question = self.selectors.iter().fold(question, |all, it| all.with("match[]", it));
+            (question.with("tenant", self.tenant.as_str()).with("count_as_read", "false"))
+                .with("start", &seconds(self.times.start))
+                .with("end", &seconds(self.times.end - 1))
+                .answer_of::<ApiResponse<BTreeSet<String>>>()
+        });
+        found.map(|found| found.data).unwrap_or_default()
     }
 
     /// For `--dry-run`.

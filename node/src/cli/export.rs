@@ -2,25 +2,33 @@
 //!
 //! `state` decides which piece comes next, `source` reads it, and `sink` writes it.
 
+use std::ops::Range;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use proto::TenantName;
-use tokio::time::{Instant, sleep};
+use tokio::signal::ctrl_c;
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::time::{Instant, sleep, timeout};
 
+use self::sender::Sender;
 use self::sink::Sink;
 use self::source::{Miss, Source};
 use self::state::{Piece, State, StateFile};
 use super::command::{example, node_arguments};
 use super::grid::printable;
 use super::progress::Bar;
-use super::times::{self, time_or_age_ms};
+use super::times::{self, time_ms};
 use super::{CliError, runtime};
 use crate::backfill::date;
 
+mod delivery;
 mod frames;
+mod losses;
+mod receiver;
 mod sender;
+mod silent;
 mod sink;
 mod source;
 mod state;
@@ -29,6 +37,7 @@ const ALL_SERIES: &str = r#"{__name__=~".+"}"#;
 /// A node that is down or lacks data gets so long, which covers a restart.
 const PATIENCE: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(super) fn command() -> Command {
     let switch = |arg: Arg| arg.action(ArgAction::SetTrue);
@@ -47,7 +56,7 @@ pub(super) fn command() -> Command {
             .value_name("SELECTOR")
             .action(ArgAction::Append)
             .help("Only these series; repeatable"),
-        times::argument("start", "First time, in RFC 3339, Unix seconds or as -1h [default: all]"),
+        times::argument("start", "First time [default: all]"),
         times::argument("end", "End of the times, exclusive [default: now]"),
         switch(Arg::new("keep-replicas").long("keep-replicas"))
             .help("Export each server of an HA pair with its replica label"),
@@ -64,6 +73,22 @@ pub(super) fn command() -> Command {
         switch(Arg::new("send-native-histograms").long("send-native-histograms"))
             .help("Confirm that the receiver stores native histograms")
             .conflicts_with("drop-native-histograms"),
+        switch(Arg::new("keep-going").long("keep-going"))
+            .help("Count the samples that the receiver refuses, and send the others"),
+        switch(Arg::new("trust-receiver").long("trust-receiver"))
+            .help("Count accepted samples as stored, even if VictoriaMetrics may drop them"),
+        Arg::new("concurrency")
+            .long("concurrency")
+            .value_name("REQUESTS")
+            .value_parser(value_parser!(u32).range(1..=256))
+            .default_value("16")
+            .help("Most requests at a time, for remote write"),
+        Arg::new("request-samples")
+            .long("request-samples")
+            .value_name("SAMPLES")
+            .value_parser(value_parser!(u32).range(1..=100_000))
+            .default_value("10000")
+            .help("Most samples in a request, for remote write"),
         Arg::new("target-tenant")
             .long("target-tenant")
             .value_name("NAME")
@@ -110,15 +135,16 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     }
     let source = Source::new(arguments, tenant.clone(), selectors)?;
     let began_ms = now_ms();
-    let start_ms = time_or_age_ms(arguments, "start", began_ms)?.unwrap_or(0);
-    let end_ms = time_or_age_ms(arguments, "end", began_ms)?.unwrap_or(began_ms + 1);
+    let start_ms = time_ms(arguments, "start", began_ms)?.unwrap_or(0);
+    let end_ms = time_ms(arguments, "end", began_ms)?.unwrap_or(began_ms + 1);
     if start_ms >= end_ms {
         return Err(CliError::Usage("--start must be before --end".to_owned()));
     }
     let target = sink::Target::of(arguments)?;
     let path = arguments.get_one::<PathBuf>("state-file").cloned();
     let runtime = runtime()?;
-    let start_ms = runtime.block_on(source.first_ms(start_ms, end_ms))?;
+    let bar = Bar::default();
+    let start_ms = runtime.block_on(first_ms(&source, start_ms..end_ms, &bar))?;
     let file = StateFile::lock(target.prepare(path, &tenant)?)?;
     let state = match file.load(&request_of(arguments))? {
         Some(state) if state.totals.samples > 0 => state,
@@ -137,15 +163,12 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         }
     };
     file.save(&state)?;
-    let sink = Sink::open(target, arguments, &state)?;
-    let mut export = Export { source, sink, state, file, bar: Bar::new(now_ms) };
-    let outcome = runtime.block_on(export.run());
+    let sink = Sink::open(target, arguments, &state, now_ms)?;
+    let mut export = Export { source, sink, state, file, bar };
+    let outcome = runtime.block_on(export.run_until_interrupted());
     export.bar.clear();
-    outcome.map_err(|why| {
-        let resumes = if export.file.exists() { "; a second run goes on from here" } else { "" };
-        CliError::Failed(printable(&format!("{why}{resumes}")))
-    })?;
-    export.state.report()
+    outcome.map_err(|why| export.stopped(&why))?;
+    export.state.report(export.sink.sender().is_some())
 }
 
 /// What a later run must repeat. The other flags may change, to get past an error.
@@ -160,28 +183,38 @@ fn request_of(arguments: &ArgMatches) -> Vec<String> {
 }
 
 impl Export<'_> {
+    /// Ctrl-C waits for the responses to open requests, so that the next run repeats none.
+    async fn run_until_interrupted(&mut self) -> Result<(), String> {
+        let Some(round_lock) = self.sink.sender().map(Sender::round_lock) else {
+            return self.run().await;
+        };
+        let mut terminate = signal(SignalKind::terminate()).map_err(|error| error.to_string())?;
+        let interrupted = async {
+            tokio::select! { _ = ctrl_c() => (), _ = terminate.recv() => () }
+            let drained = timeout(DRAIN_TIMEOUT, round_lock.lock());
+            tokio::select! { _ = drained => (), _ = ctrl_c() => () }
+        };
+        tokio::select! {
+            outcome = self.run() => outcome,
+            () = interrupted => Err("the export was interrupted".to_owned()),
+        }
+    }
+
     async fn run(&mut self) -> Result<(), String> {
-        let mut failing_since = None;
+        let mut patience = Patience::default();
         while let Some(piece) = self.state.next() {
-            let what = format!("{}, {} samples", date(piece.start_ms), self.state.totals.samples);
-            self.bar.show(self.state.done(), &what);
-            let Err(miss) = self.advance(&piece).await else {
-                failing_since = None;
-                continue;
-            };
-            match miss {
-                Miss::Passing(why)
-                    if failing_since.get_or_insert_with(Instant::now).elapsed() < PATIENCE =>
-                {
-                    self.bar.show_wait(self.state.done(), &format!("waiting: {why}"));
-                    sleep(RETRY_PAUSE).await;
-                }
-                Miss::Passing(why) | Miss::TooLarge(why) | Miss::Final(why) => {
-                    return Err(format!("in the samples from {} on: {why}", date(piece.start_ms)));
+            self.state.show(&self.bar);
+            match self.advance(&piece).await {
+                Ok(()) => patience = Patience::default(),
+                Err(miss) => {
+                    let waited = patience.wait(miss, self.state.done(), &self.bar).await;
+                    let from = date(self.state.at_ms());
+                    waited.map_err(|why| format!("in the samples from {from} on: {why}"))?;
                 }
             }
         }
-        self.sink.finish()?;
+        self.state.totals.caveats.extend(self.source.skipped_caveat());
+        self.sink.finish(&mut self.state.totals).await?;
         self.state.is_finished = true;
         self.file.save(&self.state).map_err(|error| error.to_string())
     }
@@ -191,7 +224,7 @@ impl Export<'_> {
         let read = match self.source.read(piece).await {
             Err(Miss::TooLarge(why)) => {
                 let names = match self.state.needs_names() {
-                    true => self.source.metrics(piece.start_ms, piece.end_ms, None).await?,
+                    true => self.source.metrics(piece).await?,
                     false => Vec::new(),
                 };
                 return self.state.divide(names).then_some(()).ok_or(Miss::TooLarge(why));
@@ -200,9 +233,56 @@ impl Export<'_> {
         };
         self.state.totals.caveats.extend(read.caveats);
         let bytes = read.body.len();
-        let written = self.sink.write(read.body, &mut self.state, &self.file).await;
+        let written = self.sink.write(read.body, &mut self.state, &self.file, &self.bar).await;
         written.map_err(Miss::Final)?;
         self.state.finish_piece(bytes);
+        if let Some(rest) = self.state.rest().filter(|_| bytes == 0) {
+            self.state.skip_to(self.source.seek(rest).await?);
+            self.state.totals.caveats.extend(self.source.skipped_caveat());
+        }
         self.file.save(&self.state).map_err(|error| Miss::Final(error.to_string()))
+    }
+
+    fn stopped(&mut self, why: &str) -> CliError {
+        let resumes = if self.file.exists() { "; a second run goes on from here" } else { "" };
+        let Some(sender) = self.sink.sender() else {
+            return CliError::Failed(printable(&format!("{why}{resumes}")));
+        };
+        let totals = &mut self.state.totals;
+        sender.add_stop(&mut totals.losses);
+        eprint!("{}", totals.losses.warnings());
+        CliError::Failed(printable(&format!("{why}{resumes}. So far {}", totals.account())))
+    }
+}
+
+/// How long the node has been failing.
+#[derive(Default)]
+struct Patience(Option<Instant>);
+
+impl Patience {
+    /// Returns the reason for a miss if another attempt is pointless.
+    async fn wait(&mut self, miss: Miss, done: f64, bar: &Bar) -> Result<(), String> {
+        match miss {
+            Miss::Passing(why) if self.0.get_or_insert_with(Instant::now).elapsed() < PATIENCE => {
+                bar.show_wait(done, &format!("waiting: {why}"));
+                sleep(RETRY_PAUSE).await;
+                Ok(())
+            }
+            Miss::Passing(why) | Miss::TooLarge(why) | Miss::Final(why) => Err(why),
+        }
+    }
+}
+
+async fn first_ms(
+    source: &Source<'_>,
+    times: Range<i64>,
+    bar: &Bar,
+) -> Result<Option<i64>, CliError> {
+    let mut patience = Patience::default();
+    loop {
+        match source.seek(times.clone()).await {
+            Ok(found) => return Ok(found),
+            Err(miss) => patience.wait(miss, 0.0, bar).await.map_err(CliError::Failed)?,
+        }
     }
 }

@@ -1,5 +1,6 @@
 //! `granary import`.
 
+mod dependents;
 mod input;
 mod report;
 mod scratch;
@@ -27,7 +28,7 @@ use super::bucket::{config_argument, open_bucket, warn};
 use super::command::{asks_a_node, example};
 use super::correction::{self, Scope, unchanged};
 use super::grid::printable;
-use super::{CliError, print};
+use super::{CliError, print, times};
 use crate::config::value::{label_name, labels};
 use report::Report;
 pub(super) use scratch::Scratch;
@@ -86,16 +87,8 @@ pub(super) fn command() -> Command {
             .action(ArgAction::Append)
             .requires("from")
             .help("Only this tenant or account, optionally with a new name; repeatable"),
-        Arg::new("start")
-            .long("start")
-            .value_name("TIME")
-            .requires("narrowed")
-            .help("First time, in RFC 3339 or Unix seconds; blocks are imported whole"),
-        Arg::new("end")
-            .long("end")
-            .value_name("TIME")
-            .requires("narrowed")
-            .help("End of the times [default: now]"),
+        times::argument("start", "First time; blocks are imported whole").requires("narrowed"),
+        times::argument("end", "End of the times [default: now]").requires("narrowed"),
         Arg::new("match")
             .long("match")
             .value_name("SELECTOR")
@@ -234,7 +227,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         }
         Ok::<(), StorageError>(())
     });
-    let mut report = report.into_inner();
+    let report = report.into_inner();
     report.end_line();
     warn(&bucket);
     let is_rounded = matches!(sources[0].2, Source::Server { .. } | Source::SavedExport { .. });
@@ -256,7 +249,10 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         (Some(scope), Some(begun)) => {
             let why = "the source has no samples of --match between --start and --end";
             has_samples.then_some(()).ok_or_else(|| unchanged(why))?;
-            scope.finish(&begun, None, target, now_ms)
+            let metrics = scope.metrics();
+            scope.finish(&begun, None, target, now_ms)?;
+            dependents::warn(arguments, scope, &(&metrics | &scope.metrics()), now_ms());
+            Ok(())
         }
         (scope, _) => scope.map_or(Ok(()), Scope::describe),
     }

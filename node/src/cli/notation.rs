@@ -43,11 +43,24 @@ pub(super) fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
 }
 
+/// Replaces control characters, which could change a terminal, by the escapes that PromQL and JSON
+/// have in common.
+pub(super) fn escaped(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c.is_control() {
+            true => escaped += &format!("\\u{:04x}", u32::from(c)),
+            false => escaped.push(c),
+        }
+    }
+    escaped
+}
+
 fn label_name(name: &str) -> String {
     if is_plain(name, "") { name.to_owned() } else { quoted(name) }
 }
 
-fn is_plain(name: &str, further: &str) -> bool {
+pub(super) fn is_plain(name: &str, further: &str) -> bool {
     name.starts_with(|first: char| !first.is_ascii_digit())
         && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_' || further.contains(it))
 }
@@ -63,10 +76,11 @@ mod tests {
         fn a_series_reads_back_as_its_selector(
             metric in "[a:=+1.\"\\\\\nä]{1,4}",
             name in "[a_:1.\" ]{1,3}",
-            value in "[a=,}\"\\\\\nä]{1,5}",
+            value in "[a=,}\"\\\\\nä\u{1b}\u{9b}]{1,5}",
         ) {
             let labels = [(METRIC_NAME, metric.as_str()), (name.as_str(), value.as_str())];
-            let text = series(labels.into_iter());
+            let text = escaped(&series(labels.into_iter()));
+            prop_assert!(!text.contains(char::is_control));
             prop_assert!(!text.starts_with(['=', '+', '1']));
             let found = matchers_of("", &text).unwrap();
             prop_assert_eq!(found.len(), 2);

@@ -7,15 +7,16 @@ use clap::{Arg, ArgMatches, Command};
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::admin::Question;
+use super::admin::{ApiResponse, Question};
 use super::command::{example, node_arguments, output};
 use super::grid::{Grid, printable};
-use super::times::{self, seconds, time_or_age_ms};
+use super::times::{self, seconds, time_ms};
 use super::{CliError, notation, print};
 use crate::backfill::date;
 
 /// The node's `--query.timeout` ends a query earlier.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3_600);
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Points of a series without `--step`.
 const STEPS: i64 = 250;
 const HEADINGS: [&str; 3] = ["series", "time", "value"];
@@ -55,8 +56,7 @@ pub(super) fn command() -> Command {
     let arguments = [
         Arg::new("QUERY").required(true).help("PromQL expression"),
         Arg::new("tenant").long("tenant").value_name("NAME").help("Tenant [default: all]"),
-        times::argument("time", "Time, in RFC 3339, Unix seconds or as -1h [default: now]")
-            .conflicts_with("start"),
+        times::argument("time", "Time of an instant query [default: now]").conflicts_with("start"),
         times::argument("start", "First time of a range query"),
         times::argument("end", "Its last time [default: now]").requires("start"),
         Arg::new("step")
@@ -78,7 +78,7 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     let text = |name: &str| arguments.get_one::<String>(name).cloned();
-    let time = |name: &str| time_or_age_ms(arguments, name, now_ms);
+    let time = |name: &str| time_ms(arguments, name, now_ms);
     if text("tenant").is_some_and(|tenant| tenant.is_empty()) {
         return Err(CliError::Usage("--tenant is empty".to_owned()));
     }
@@ -98,14 +98,28 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     }
     let question = question.in_form().waiting(RESPONSE_TIMEOUT);
     let (body, response): (_, Response) = question.text_and_answer()?;
+    let rows = rows(response.data);
+    let unknown = text("tenant").filter(|tenant| rows.is_empty() && is_unknown(arguments, tenant));
     print(&match text("output").as_deref() {
-        Some("json") => body,
-        Some("csv") => csv(rows(response.data)),
-        _ => table(rows(response.data)),
+        Some("json") => body.lines().map(|line| notation::escaped(line) + "\n").collect(),
+        Some("csv") => csv(rows),
+        _ => table(rows),
     })?;
+    if let Some(tenant) = unknown {
+        eprintln!("note: the tenant {} has no series at any time", printable(&tenant));
+    }
     response.warnings.iter().for_each(|text| eprintln!("warning: {}", printable(text)));
     response.infos.iter().for_each(|text| eprintln!("note: {}", printable(text)));
     Ok(())
+}
+
+/// Whether the name of a tenant is probably a typo.
+fn is_unknown(arguments: &ArgMatches, tenant: &str) -> bool {
+    let names = Question::below_api(arguments, &["labels"]).and_then(|question| {
+        let question = question.with("tenant", tenant).with("limit", "1");
+        question.waiting(LOOKUP_TIMEOUT).answer_of::<ApiResponse<Vec<String>>>()
+    });
+    names.is_ok_and(|names| names.data.is_empty() && names.warnings.is_empty())
 }
 
 fn rows(data: Data) -> Vec<[String; 3]> {
@@ -131,7 +145,8 @@ fn row(series: &str, (time_s, value): Point) -> [String; 3] {
         0 => date(time_ms),
         ms => date(time_ms).replace('Z', &format!(".{ms:03}Z")),
     };
-    [series.to_owned(), time, value.as_str().map_or_else(|| value.to_string(), str::to_owned)]
+    let value = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    [notation::escaped(series), time, notation::escaped(&value)]
 }
 
 fn table(rows: Vec<[String; 3]>) -> String {
@@ -180,6 +195,11 @@ mod tests {
 "{""=1+1"",v=""1.10""}",1970-01-01T00:00:02Z,Inf"#,
             ),
             ("vector", json!([{"metric": {}, "value": [0, "-1"]}]), "{},1970-01-01T00:00:00Z,-1"),
+            (
+                "vector",
+                json!([{"metric": {"v": "\u{1b}[2J\u{9b}"}, "value": [0, "1"]}]),
+                r#""{v=""\u001b[2J\u009b""}",1970-01-01T00:00:00Z,1"#,
+            ),
             ("string", json!([0, "=A1"]), r#"string,1970-01-01T00:00:00Z,"""=A1""""#),
         ] {
             let data = serde_json::from_value(json!({"resultType": kind, "result": result}));

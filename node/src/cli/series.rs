@@ -11,7 +11,7 @@ use super::admin::{ApiResponse, Question};
 use super::cluster::is_confirmed;
 use super::command::{asks_a_node, example, group};
 use super::grid::{Grid, printable};
-use super::{CliError, chosen};
+use super::{CliError, chosen, times};
 use crate::codes::Code;
 use crate::http::query_api::deletion::ID_HEADER;
 
@@ -61,14 +61,8 @@ pub(super) fn command() -> Command {
         .args([
             Arg::new("SELECTOR").required(true).num_args(1..).help("Selectors of the series"),
             tenant("Tenant of the series").required(true),
-            Arg::new("start")
-                .long("start")
-                .value_name("TIME")
-                .help("First time to delete, in RFC 3339 or Unix seconds [default: the earliest]"),
-            Arg::new("end")
-                .long("end")
-                .value_name("TIME")
-                .help("Last time to delete, no later than now [default: now]"),
+            times::argument("start", "First time to delete [default: the earliest]"),
+            times::argument("end", "Last time to delete, no later than now [default: now]"),
             switch(Arg::new("skip-delay").long("skip-delay"))
                 .help("Start erasing at once; the deletion cannot be undone"),
             switch(Arg::new("dry-run").long("dry-run")).help("Only show what would be deleted"),
@@ -104,9 +98,9 @@ fn question(arguments: &ArgMatches, route: &str, names: &[&str]) -> Result<Quest
     Ok(question)
 }
 
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
+pub(super) fn text_of(arguments: &ArgMatches, now_ms: i64) -> Result<String, CliError> {
     match chosen(arguments) {
-        ("delete", arguments) => delete(arguments),
+        ("delete", arguments) => delete(arguments, now_ms),
         ("undo", arguments) => {
             let question = question(arguments, "cancel_delete_request", &["ID"])?.in_form();
             question.response_header(ID_HEADER)?;
@@ -118,11 +112,20 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     }
 }
 
-fn delete(arguments: &ArgMatches) -> Result<String, CliError> {
+fn delete(arguments: &ArgMatches, now_ms: i64) -> Result<String, CliError> {
     let skips_delay = arguments.get_flag("skip-delay");
     let ask = || {
-        let question =
-            question(arguments, "delete_series", &["SELECTOR", "tenant", "start", "end"])?;
+        let mut question = question(arguments, "delete_series", &["SELECTOR", "tenant"])?;
+        for name in ["start", "end"] {
+            let Some(text) = arguments.get_one::<String>(name) else { continue };
+            // By default it ends at the node's own time, which may be behind ours.
+            if name == "end" && text == "now" {
+                continue;
+            }
+            // The API accepts more times, such as 0.
+            let time_ms = times::parse(text, now_ms);
+            question = question.with(name, &time_ms.map_or_else(|| text.clone(), times::seconds));
+        }
         Ok::<_, CliError>(question.with("skip_delay", &skips_delay.to_string()).in_form())
     };
     let preview = ask()?.with("dry_run", "true");

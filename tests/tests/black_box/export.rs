@@ -18,6 +18,8 @@ use tests::node::granary;
 use tests::prometheus::Prometheus;
 use tests::{Cluster, ClusterPlan, Node, parts, query, write};
 
+mod receivers;
+
 const LIMIT: Duration = Duration::from_secs(60);
 const STEP_MS: i64 = 60_000;
 /// Nine hours, which are several pieces.
@@ -297,8 +299,43 @@ fn a_query_prints_a_table_json_or_csv_also_with_enforced_tenancy() {
         "2.5"
     );
     assert_eq!(run(&["--time=-1h", "m"]).unwrap(), "no series\n");
+    assert_eq!(run(&["--time=2020-01-04", "m"]).unwrap(), "no series\n");
+    let typo = text_of(&node.ask(&["query", "--tenant=typo", "m"])).unwrap();
+    assert!(typo.contains("the tenant typo has no series at any time"), "{typo}");
+    for format in ["table", "csv", "json"] {
+        let shown = run(&["-o", format, r#"label_replace(m, "l", "\x1b[2J\u009b", "", "")"#]);
+        assert!(shown.as_ref().unwrap().contains(r"\u001b[2J\u009b"), "{shown:?}");
+    }
     assert!(run(&["sum("]).unwrap_err().contains("parse error"));
     assert!(text_of(&node.ask(&["query", "m"])).unwrap_err().contains("must name the tenant"));
+}
+
+#[test]
+fn all_commands_accept_the_same_spellings_of_a_time() {
+    let cluster = ClusterPlan::of(1).flag("--web.enable-admin-api").start();
+    let node = &cluster.nodes[0];
+    let folder = cluster.folder().display();
+    fs::write(cluster.folder().join("bucket.yml"), bucket_yaml(&cluster.bucket())).unwrap();
+    for command in [
+        "query m".to_owned(),
+        "usage".to_owned(),
+        format!("export {folder}/out"),
+        "series delete --dry-run m".to_owned(),
+        "rules backfill --dry-run".to_owned(),
+        format!("compare --old=http://{} --query=m", node.at.http),
+        format!("import --objstore.config-file={folder}/bucket.yml --from=mimir {folder}/bucket"),
+    ] {
+        for (start, is_valid) in
+            [("2026-01-04", true), ("-5h", true), ("now-5h", true), ("5x", false)]
+        {
+            let flags = ["--tenant=a", "--start", start, "--end=now"];
+            let output = node.ask(&Vec::from_iter(command.split(' ').chain(flags)));
+            let said = text_of(&output).unwrap_or_else(|error| error);
+            let signs = ["no time of this century", "cannot parse", "unexpected argument"];
+            let is_refused = signs.iter().any(|sign| said.contains(sign));
+            assert_eq!(is_refused, !is_valid, "{command} --start {start}: {said}");
+        }
+    }
 }
 
 #[test]

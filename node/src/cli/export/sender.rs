@@ -1,148 +1,316 @@
-//! Sends the pieces of an export by remote write 1.0, one request at a time.
+//! Sends the pieces of an export in rounds of parallel requests, and keeps account of each sample.
+//!
+//! A series is in one request of a round, so its samples arrive in order. The state is saved
+//! around each round, because some receivers store a repeated sample twice.
 
-use std::path::Path;
+use std::collections::BTreeSet;
+use std::rc::Rc;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use proto::histogram::{CounterResetHint, FlatHistogram};
-use proto::remote_write::RequestWriter;
+use futures::stream::{self, StreamExt};
 use proto::{Labels, SeriesId};
 use reqwest::Url;
 use storage::chunk::Value;
+use tokio::sync::Mutex;
 
+use super::delivery::{Delivered, Delivery, Fate, Request, Run, Stop};
 use super::frames::Frames;
+use super::losses::{Kind, Losses};
+use super::receiver::HttpReceiver;
+use super::silent::{self, SilentLimits};
 use super::sink::{Fit, note_deltas};
-use super::state::{State, StateFile, Totals};
+use super::state::{Piece, State, StateFile, Totals};
 use crate::cli::CliError;
-use crate::cli::remote::{client_for, naming};
-use crate::client::encode::compress;
-use crate::client::remote_write::{RemoteWriter, RetryLimits, TENANT_HEADER};
+use crate::cli::progress::Bar;
 
-/// A request is sent once it has so many samples or bytes.
-const SAMPLES_MAX: u64 = 10_000;
+/// A request is full at about so many bytes, before compression.
 const BYTES_MAX: usize = 2 << 20;
-const REPEATED: &str = "the receiver has refused a repeated request as out of order. It has those \
-    samples from the first attempt, unless another sender writes the same series";
-const RETRIES: RetryLimits = RetryLimits {
-    attempts_max: u32::MAX,
-    deadline: Duration::from_secs(60),
-    backoff_first: Duration::from_millis(100),
-    backoff_max: Duration::from_secs(5),
-};
+const FLOAT_BYTES: usize = 18;
+const HISTOGRAM_BYTES: usize = 512;
+/// Most series that are remembered as refused.
+const REFUSED_MAX: usize = 100_000;
+/// VictoriaMetrics caches its metrics for a second.
+const METRICS_CACHE: Duration = Duration::from_millis(1_100);
+const RESENT: &str = "some samples were sent again after an error or a kill. VictoriaMetrics may \
+    have them twice, unless it has -dedup.minScrapeInterval";
 
 pub(super) struct Sender {
-    writer: RemoteWriter,
-    url: [String; 1],
-    request: RequestWriter,
-    /// Of that request.
-    totals: Totals,
+    delivery: Delivery<HttpReceiver>,
+    /// Requests in a round. It is halved when the receiver asks for a pause, and then grows again.
+    concurrency: usize,
+    concurrency_max: usize,
+    /// These series go alone, so that no other request has to be halved for them.
+    refused: BTreeSet<SeriesId>,
+    /// Known after the first response.
+    limits: Option<SilentLimits>,
+    /// What samples beyond those limits count as.
+    beyond_limits: Kind,
+    now_ms: fn() -> i64,
+    /// Held during a round.
+    round_lock: Rc<Mutex<()>>,
+    /// The samples at which the export has stopped. The next run sends them again.
+    stopped_at: Vec<(Labels, Vec<i64>, Fate)>,
+}
+
+struct Series {
+    labels: Labels,
+    samples: Vec<(i64, Value)>,
+}
+
+#[derive(Default)]
+struct Round {
+    requests: Vec<Vec<Series>>,
+    /// Of the last request.
+    samples: usize,
+    bytes: usize,
+    alone: Vec<Series>,
+    /// The last series that was looked at.
+    last: Option<Labels>,
+    /// What flags have left out.
+    left_out: Totals,
+}
+
+impl Series {
+    fn bytes(&self) -> usize {
+        let each = self.samples.iter().map(|(_, value)| match value {
+            Value::Float(_) => FLOAT_BYTES,
+            Value::Histogram(_) => HISTOGRAM_BYTES,
+        });
+        self.labels.as_bytes().len() + each.sum::<usize>()
+    }
+
+    fn run(&self) -> Run<'_> {
+        Run { labels: &self.labels, samples: &self.samples }
+    }
+}
+
+impl Round {
+    fn has_room(&self, series: &Series, samples_max: usize) -> bool {
+        !self.requests.is_empty()
+            && self.samples + series.samples.len() <= samples_max
+            && self.bytes + series.bytes() <= BYTES_MAX
+    }
+
+    fn add(&mut self, series: Series, samples_max: usize) {
+        if !self.has_room(&series, samples_max) {
+            self.requests.push(Vec::new());
+            self.samples = 0;
+            self.bytes = 0;
+        }
+        self.samples += series.samples.len();
+        self.bytes += series.bytes();
+        self.requests.last_mut().expect("one was just added").push(series);
+    }
+
+    fn runs(&self) -> impl Iterator<Item = Vec<Run<'_>>> {
+        let alone = self.alone.iter().map(|series| vec![series.run()]);
+        self.requests.iter().map(|all| all.iter().map(Series::run).collect()).chain(alone)
+    }
+}
+
+fn id_of(labels: &Labels) -> SeriesId {
+    SeriesId::of(labels.as_bytes(), 0)
+}
+
+fn key_of(labels: &Labels) -> String {
+    format!("{:x}", id_of(labels).0)
+}
+
+fn add_loss(losses: &mut Losses, labels: &Labels, times_ms: &[i64], fate: &Fate) {
+    let (kind, why) = match fate {
+        Fate::Stored => return,
+        Fate::Refused(why) => (Kind::Refused, why),
+        Fate::Uncertain(why) => (Kind::Uncertain, why),
+    };
+    losses.add(kind, why, labels, times_ms.iter().copied());
+}
+
+fn times_of(run: Run<'_>) -> Vec<i64> {
+    run.samples.iter().map(|(time_ms, _)| *time_ms).collect()
 }
 
 impl Sender {
-    pub(super) fn new(url: Url, arguments: &ArgMatches) -> Result<Sender, CliError> {
-        let text = |name: &str| arguments.get_one::<String>(name).map(String::as_str);
-        let flag = "target.http.config.file";
-        let login = text(flag).map(|path| (flag, Path::new(path)));
-        let http = client_for(naming(text("target-tenant"))?, login)?;
-        let writer = RemoteWriter::over(http, TENANT_HEADER, RETRIES);
-        let writer = writer.map_err(|error| CliError::Failed(error.to_string()))?;
+    pub(super) fn new(
+        url: Url,
+        arguments: &ArgMatches,
+        now_ms: fn() -> i64,
+    ) -> Result<Sender, CliError> {
+        let number = |name| *arguments.get_one::<u32>(name).expect("it has a default") as usize;
+        let receiver = HttpReceiver::new(url, arguments, now_ms)?;
+        let keeps_going = arguments.get_flag("keep-going");
+        let is_trusted = arguments.get_flag("trust-receiver");
         Ok(Sender {
-            writer,
-            url: [url.into()],
-            request: RequestWriter::default(),
-            totals: Totals::default(),
+            delivery: Delivery::new(receiver, number("request-samples"), keeps_going),
+            concurrency: number("concurrency"),
+            concurrency_max: number("concurrency"),
+            refused: BTreeSet::new(),
+            limits: None,
+            beyond_limits: if is_trusted { Kind::Risky } else { Kind::Uncertain },
+            now_ms,
+            round_lock: Rc::default(),
+            stopped_at: Vec::new(),
         })
     }
 
-    /// Saves the state after each request, because some receivers store a repeated sample twice.
+    /// While another task has this lock, no request is without its response.
+    pub(super) fn round_lock(&self) -> Rc<Mutex<()>> {
+        self.round_lock.clone()
+    }
+
     pub(super) async fn send(
         &mut self,
         frames: &mut Frames,
         fit: Fit,
         state: &mut State,
         file: &StateFile,
+        bar: &Bar,
     ) -> Result<(), String> {
-        let sent = state.piece().sent.clone();
+        let Piece { sent, settled, .. } = state.piece().clone();
         let sent =
             sent.and_then(|(pairs, time_ms)| Some((Labels::from_pairs(pairs).ok()?, time_ms)));
-        let mut samples = Vec::new();
+        let mut round = Round::default();
+        let mut taken = Vec::new();
         while let Some((labels, chunks)) = frames.next_series()? {
             note_deltas(&labels, &mut state.totals);
             let is_sent =
                 |time_ms| sent.as_ref().is_some_and(|it| (&labels, time_ms) <= (&it.0, it.1));
+            let mut samples = Vec::new();
+            let mut left_out = Totals::default();
             for chunk in chunks.iter().filter(|chunk| !is_sent(chunk.max_ms)) {
-                fit.take(&labels, chunk, &mut samples, &mut self.totals)?;
-                samples.retain(|(time_ms, _)| !is_sent(*time_ms));
-                self.add(&labels, &samples);
-                if self.totals.samples >= SAMPLES_MAX || self.request.as_bytes().len() >= BYTES_MAX
-                {
-                    self.flush(state, file).await?;
-                    let pairs = labels.iter().map(|(name, value)| (name.into(), value.into()));
-                    state.piece().sent = Some((pairs.collect(), chunk.max_ms));
-                    file.save(state).map_err(|error| error.to_string())?;
-                }
+                fit.take(&labels, chunk, &mut taken, &mut left_out)?;
+                samples.append(&mut taken);
+            }
+            let settled_ms = if settled.is_empty() { None } else { settled.get(&key_of(&labels)) };
+            samples.retain(|(time_ms, _)| !is_sent(*time_ms) && Some(time_ms) > settled_ms);
+            let series = Series { labels, samples };
+            let requests = round.requests.len() + round.alone.len();
+            let is_alone = self.refused.contains(&id_of(&series.labels));
+            let has_room = !is_alone && round.has_room(&series, self.delivery.samples_max());
+            if requests >= self.concurrency && !has_room {
+                self.send_round(std::mem::take(&mut round), state, file, bar).await?;
+            }
+            round.left_out.add_left_out(&left_out);
+            round.last = Some(series.labels.clone());
+            match is_alone {
+                _ if series.samples.is_empty() => {}
+                true => round.alone.push(series),
+                false => round.add(series, self.delivery.samples_max()),
             }
         }
-        self.flush(state, file).await
+        self.send_round(round, state, file, bar).await
     }
 
-    /// A receiver appends the floats of an entry before its histograms, so each run gets its own.
-    fn add(&mut self, labels: &Labels, samples: &[(i64, Value)]) {
-        self.totals.samples += samples.len() as u64;
-        let is_float = |value: &Value| matches!(value, Value::Float(_));
-        for run in samples.chunk_by(|a, b| is_float(&a.1) == is_float(&b.1)) {
-            let mut floats = Vec::new();
-            let mut histograms = Vec::new();
-            for (time_ms, value) in run {
-                match value {
-                    Value::Float(value) => floats.push((*time_ms, *value)),
-                    Value::Histogram(histogram) => {
-                        let mut flat = FlatHistogram::default();
-                        flat.set(histogram);
-                        // Other hints speak of the sample before, which the receiver may lack.
-                        if !flat.is_gauge() {
-                            flat.counter_reset_hint = CounterResetHint::Unknown;
-                        }
-                        histograms.push((*time_ms, flat));
-                    }
-                }
-            }
-            match histograms.is_empty() {
-                true => self.request.series(labels, &floats),
-                false => self.request.histograms(labels, &histograms),
-            }
-        }
-    }
-
-    async fn flush(&mut self, state: &mut State, file: &StateFile) -> Result<(), String> {
-        if self.totals.samples > 0 {
-            self.deliver(state, file).await?;
-        }
-        let sent = std::mem::take(&mut self.totals);
-        state.totals.samples += sent.samples;
-        state.totals.dropped_markers += sent.dropped_markers;
-        state.totals.dropped_histograms += sent.dropped_histograms;
-        self.request.clear();
-        Ok(())
-    }
-
-    /// Prometheus refuses a request that it has stored before, so the state says which one that
-    /// may be.
-    async fn deliver(&self, state: &mut State, file: &StateFile) -> Result<(), String> {
-        let body = compress(&self.request).ok_or("a request is too large")?;
-        let checksum = SeriesId::of(&body, 0).0 as u64;
-        let was_sent = state.unconfirmed.replace(checksum) == Some(checksum);
-        file.save(state).map_err(|error| error.to_string())?;
-        let delivery = self.writer.send(&self.url, 0, None, body.into()).await;
-        state.unconfirmed = None;
-        let Err(why) = delivery.result.map_err(|error| error.to_string()) else { return Ok(()) };
-        if why.replace('-', " ").contains("out of order") {
-            if was_sent || delivery.statuses.len() > 1 {
-                state.totals.caveats.insert(REPEATED.to_owned());
-                return Ok(());
-            }
+    async fn send_round(
+        &mut self,
+        round: Round,
+        state: &mut State,
+        file: &StateFile,
+        bar: &Bar,
+    ) -> Result<(), String> {
+        let lock = self.round_lock();
+        let _round = lock.lock().await;
+        let samples: usize = round.runs().flatten().map(|run| run.samples.len()).sum();
+        let repeated = state.unconfirmed.unwrap_or(0);
+        if samples > 0 {
+            state.unconfirmed = Some(repeated.max(samples as u64));
             file.save(state).map_err(|error| error.to_string())?;
         }
-        Err(format!("remote write: {why}"))
+        let done = state.done();
+        let waiting = |why: &str| bar.show_wait(done, &format!("waiting for the receiver: {why}"));
+        let all = stream::iter(round.runs())
+            .map(|runs| self.delivery.deliver(Request::new(runs, repeated > 0), &waiting));
+        let all: Vec<Delivered<'_>> = all.buffer_unordered(self.concurrency).collect().await;
+        self.concurrency = match self.delivery.has_waited.take() {
+            true => self.concurrency.div_ceil(2),
+            false => self.concurrency_max.min(self.concurrency + 1),
+        };
+        let settled = Vec::from_iter(all.iter().flat_map(|it| &it.settled));
+        self.account(&settled, &mut state.totals, bar).await;
+        if self.delivery.receiver.is_victoria() && (self.delivery.has_resent.get() || repeated > 0)
+        {
+            state.totals.caveats.insert(RESENT.to_owned());
+        }
+        let stops = Vec::from_iter(all.iter().filter_map(|it| it.stop.as_ref()));
+        if stops.is_empty() {
+            state.unconfirmed = repeated.checked_sub(samples as u64).filter(|left| *left > 0);
+            state.totals.add_left_out(&round.left_out);
+            round.last.iter().for_each(|last| state.piece().pass(last));
+        } else {
+            self.record_stop(&settled, &stops, state);
+        }
+        file.save(state).map_err(|error| error.to_string())?;
+        state.show(bar);
+        stops.first().map_or(Ok(()), |stop| Err(format!("remote write: {}", stop.why)))
+    }
+
+    fn record_stop(
+        &mut self,
+        settled: &[&(Run<'_>, Fate)],
+        stops: &[&Stop<'_>],
+        state: &mut State,
+    ) {
+        for (run, _) in settled {
+            let last = run.samples.last().map(|(time_ms, _)| (key_of(run.labels), *time_ms));
+            state.piece().settled.extend(last);
+        }
+        let at = stops.iter().flat_map(|stop| &stop.at);
+        let at = at.map(|(run, fate)| (run.labels.clone(), times_of(*run), fate.clone()));
+        self.stopped_at = at.collect();
+        if self.stopped_at.is_empty() || stops.iter().any(|stop| stop.is_conflict) {
+            state.unconfirmed = None;
+        }
+    }
+
+    async fn account(&mut self, settled: &[&(Run<'_>, Fate)], totals: &mut Totals, bar: &Bar) {
+        if settled.is_empty() {
+            return;
+        }
+        let receiver = &self.delivery.receiver;
+        let limits = match self.limits.take() {
+            Some(limits) => limits,
+            None if receiver.is_victoria() => {
+                SilentLimits::of_victoria(&receiver.metrics().await.unwrap_or_default())
+            }
+            None => SilentLimits::of_unknown(),
+        };
+        let earlier = totals.losses.clone();
+        let now_ms = (self.now_ms)();
+        for (run, fate) in settled {
+            if *fate == Fate::Stored {
+                totals.samples += limits.sift(*run, now_ms, self.beyond_limits, &mut totals.losses);
+                self.refused.remove(&id_of(run.labels));
+                continue;
+            }
+            add_loss(&mut totals.losses, run.labels, &times_of(*run), fate);
+            if self.refused.len() < REFUSED_MAX {
+                self.refused.insert(id_of(run.labels));
+            }
+        }
+        // A long export may not be worth finishing.
+        totals.losses.new_causes(&earlier).for_each(|why| bar.line(&format!("warning: {why}")));
+        self.limits = Some(limits);
+    }
+
+    /// VictoriaMetrics shows only in its metrics that it has dropped new series.
+    pub(super) async fn finish(&self, totals: &mut Totals) {
+        let receiver = &self.delivery.receiver;
+        let dropped = async || silent::over_series_limit(&receiver.metrics().await?);
+        if !receiver.is_victoria() || dropped().await.is_none() {
+            return;
+        }
+        tokio::time::sleep(METRICS_CACHE).await;
+        let dropped = dropped().await.unwrap_or(0).min(totals.samples);
+        if dropped > 0 {
+            totals.losses.add_unnamed(self.beyond_limits, silent::OVER_SERIES_LIMIT, dropped);
+            totals.samples -= if self.beyond_limits == Kind::Risky { 0 } else { dropped };
+        }
+    }
+
+    /// Adds the samples at which the export has stopped, for its report.
+    pub(super) fn add_stop(&self, losses: &mut Losses) {
+        for (labels, times_ms, fate) in &self.stopped_at {
+            add_loss(losses, labels, times_ms, fate);
+        }
     }
 }

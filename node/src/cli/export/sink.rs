@@ -13,7 +13,7 @@ use proto::labels::{DELTA, TEMPORALITY_LABEL};
 use proto::{Labels, SeriesId, TenantName, is_stale};
 use reqwest::Url;
 use storage::block::{BlockSpec, BlockWriter, CREATION_SUFFIX};
-use storage::chunk::{Value, for_each_sample};
+use storage::chunk::{Value, for_each_sample, sample_count};
 use storage::{Chunk, StorageError};
 use ulid::Ulid;
 
@@ -21,13 +21,24 @@ use super::frames::Frames;
 use super::sender::Sender;
 use super::state::{State, StateFile, Totals};
 use crate::backfill::HOUR_MS;
+use crate::cli::progress::Bar;
 use crate::cli::remote::url_of;
 use crate::cli::{CliError, notation};
 
 const STATE_FILE: &str = "export.json";
+const SHOWN_EVERY_SERIES: u64 = 256;
 /// The flags that apply only to some formats.
-const OF_REMOTE_WRITE: [&str; 3] =
-    ["send-native-histograms", "target-tenant", "target.http.config.file"];
+const OF_REMOTE_WRITE: [&str; 7] = [
+    "send-native-histograms",
+    "target-tenant",
+    "target.http.config.file",
+    "keep-going",
+    "trust-receiver",
+    "concurrency",
+    "request-samples",
+];
+/// Prometheus' tools refuse a directory without it.
+const WAL_FOLDER: &str = "wal";
 const OF_SAMPLES: [&str; 2] = ["drop-stale-markers", "drop-native-histograms"];
 
 pub(super) enum Target {
@@ -93,7 +104,7 @@ impl Target {
     ) -> Result<Option<PathBuf>, CliError> {
         Ok(match self {
             Target::Blocks(dir) => {
-                fs::create_dir_all(dir).map_err(|error| failed(dir, &error))?;
+                fs::create_dir_all(dir.join(WAL_FOLDER)).map_err(|error| failed(dir, &error))?;
                 given.or(Some(dir.join(STATE_FILE)))
             }
             Target::Text(path) => {
@@ -181,6 +192,7 @@ impl Sink {
         target: Target,
         arguments: &ArgMatches,
         state: &State,
+        now_ms: fn() -> i64,
     ) -> Result<Sink, CliError> {
         let mut fit = Fit {
             drops_markers: arguments.get_flag("drop-stale-markers"),
@@ -225,7 +237,7 @@ impl Sink {
                      --send-native-histograms or --drop-native-histograms",
                 )
                 .filter(|_| !arguments.get_flag("send-native-histograms"));
-                Ok(Sink::Receiver(Sender::new(url, arguments)?.into(), fit))
+                Ok(Sink::Receiver(Sender::new(url, arguments, now_ms)?.into(), fit))
             }
         }
     }
@@ -236,26 +248,38 @@ impl Sink {
         body: Bytes,
         state: &mut State,
         file: &StateFile,
+        bar: &Bar,
     ) -> Result<(), String> {
         let mut frames = Frames::new(body);
         match self {
-            Sink::Blocks(dir) => write_block(dir, &mut frames, state),
+            Sink::Blocks(dir) => write_block(dir, &mut frames, state, bar),
             Sink::Text(None, fit) => write_text(io::stdout(), *fit, &mut frames, &mut state.totals),
             Sink::Text(Some(file), fit) => {
                 write_text(&*file, *fit, &mut frames, &mut state.totals)?;
                 file.sync_data().map_err(|error| error.to_string())
             }
-            Sink::Receiver(sender, fit) => sender.send(&mut frames, *fit, state, file).await,
+            Sink::Receiver(sender, fit) => sender.send(&mut frames, *fit, state, file, bar).await,
         }
     }
 
-    /// Only a complete text has this end.
-    pub(super) fn finish(&mut self) -> Result<(), String> {
+    pub(super) fn sender(&self) -> Option<&Sender> {
+        match self {
+            Sink::Receiver(sender, _) => Some(sender),
+            Sink::Blocks(_) | Sink::Text(..) => None,
+        }
+    }
+
+    pub(super) async fn finish(&mut self, totals: &mut Totals) -> Result<(), String> {
+        // Only a complete text has this end.
         const END: &[u8] = b"# EOF\n";
         let written = match self {
             Sink::Text(Some(file), _) => file.write_all(END).and_then(|()| file.sync_all()),
             Sink::Text(None, _) => io::stdout().write_all(END),
-            Sink::Blocks(_) | Sink::Receiver(..) => Ok(()),
+            Sink::Receiver(sender, _) => {
+                sender.finish(totals).await;
+                Ok(())
+            }
+            Sink::Blocks(_) => Ok(()),
         };
         written.map_err(|error| error.to_string())
     }
@@ -279,13 +303,25 @@ pub(super) fn note_deltas(labels: &Labels, totals: &mut Totals) {
     totals.has_deltas |= labels.get(TEMPORALITY_LABEL) == Some(DELTA);
 }
 
-fn write_block(dir: &Path, frames: &mut Frames, state: &mut State) -> Result<(), String> {
+fn write_block(
+    dir: &Path,
+    frames: &mut Frames,
+    state: &mut State,
+    bar: &Bar,
+) -> Result<(), String> {
     let text = |error: StorageError| error.to_string();
     let ulid = ulid_of(state, state.totals.blocks);
     let spec = BlockSpec { ulid, labels: [].into(), extension: serde_json::Value::Null };
     let mut block = BlockWriter::create(Arc::new(OsFiles), dir, spec).map_err(text)?;
-    while let Some((labels, chunks)) = frames.next_series()? {
+    let mut samples = 0;
+    for number in 1_u64.. {
+        let Some((labels, chunks)) = frames.next_series()? else { break };
         note_deltas(&labels, &mut state.totals);
+        let counts = chunks.iter().filter_map(|chunk| sample_count(&chunk.data).ok());
+        samples += counts.map(u64::from).sum::<u64>();
+        if number.is_multiple_of(SHOWN_EVERY_SERIES) {
+            state.show_with(samples, bar);
+        }
         block.add(&labels, chunks).map_err(text)?;
     }
     if let Some(meta) = block.finish().map_err(text)? {

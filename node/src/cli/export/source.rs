@@ -1,6 +1,7 @@
 //! Reads the pieces of an export from a node.
 
 use std::cell::Cell;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,6 +28,9 @@ const BODY_BYTES_MAX: usize = 256 << 20;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 /// A read that fails after this time has probably run into a timeout.
 const SLOW: Duration = Duration::from_secs(25);
+const SEEK_STEP_MS: i64 = HOUR_MS / 2;
+const MAY_BE_INCOMPLETE: &str =
+    "the export may be incomplete, because nodes or blocks were missing";
 const INCOMPLETE: &str = "--allow-incomplete exports what is available";
 
 /// Why a piece was not exported.
@@ -50,6 +54,7 @@ pub(super) struct Source<'a> {
     selectors: Vec<(String, Vec<Matcher>)>,
     /// Until then, a node that cannot be reached is probably a typo.
     has_responded: Cell<bool>,
+    has_skipped_warning: Cell<bool>,
 }
 
 impl<'a> Source<'a> {
@@ -61,53 +66,72 @@ impl<'a> Source<'a> {
         let each =
             texts.into_iter().map(|it| notation::matchers_of("--match", &it).map(|m| (it, m)));
         let selectors = each.collect::<Result<_, _>>()?;
-        Ok(Source { arguments, tenant, selectors, has_responded: Cell::new(false) })
+        Ok(Source {
+            arguments,
+            tenant,
+            selectors,
+            has_responded: Cell::new(false),
+            has_skipped_warning: Cell::new(false),
+        })
     }
 
-    /// A time up to which there are no samples; `None` if there are none at all.
-    pub(super) async fn first_ms(
-        &self,
-        start_ms: i64,
-        end_ms: i64,
-    ) -> Result<Option<i64>, CliError> {
-        let mut empty_until_ms = start_ms;
-        let mut until_ms = end_ms;
-        match self.metrics(start_ms, end_ms, Some(1)).await {
-            Ok(names) if names.is_empty() => return Ok(None),
-            Err(Miss::Final(why)) => return Err(CliError::Failed(why)),
-            _ => {}
-        }
-        while until_ms - empty_until_ms > HOUR_MS {
-            let middle_ms = empty_until_ms.midpoint(until_ms);
-            match self.metrics(empty_until_ms, middle_ms, Some(1)).await {
-                Ok(names) if names.is_empty() => empty_until_ms = middle_ms,
-                _ => until_ms = middle_ms,
+    /// A time shortly before the first sample of these times; `None` if they have none. It looks
+    /// further ahead with each step, so it is cheap if a sample is near.
+    pub(super) async fn seek(&self, times: Range<i64>) -> Result<Option<i64>, Miss> {
+        let mut from_ms = times.start;
+        let mut step_ms = SEEK_STEP_MS;
+        let mut is_near = false;
+        while from_ms < times.end && step_ms >= SEEK_STEP_MS {
+            let until_ms = times.end.min(from_ms.saturating_add(step_ms));
+            match self.is_empty(from_ms..until_ms).await? {
+                true => from_ms = until_ms,
+                false => is_near = true,
             }
+            step_ms = if is_near { step_ms / 2 } else { step_ms.saturating_mul(2) };
         }
-        Ok(Some(empty_until_ms))
+        Ok((from_ms < times.end).then_some(from_ms))
     }
 
-    pub(super) async fn metrics(
+    async fn is_empty(&self, times: Range<i64>) -> Result<bool, Miss> {
+        let ApiResponse { data, warnings } = match self.look_up(times, 1).await {
+            Err(Miss::TooLarge(_)) => return Ok(false),
+            found => found?,
+        };
+        // Without the flag, a read of these times decides on the warning.
+        let is_empty =
+            data.is_empty() && (warnings.is_empty() || self.arguments.get_flag("allow-incomplete"));
+        self.has_skipped_warning.update(|has| has || is_empty && !warnings.is_empty());
+        Ok(is_empty)
+    }
+
+    /// What flags have allowed in the times that were skipped.
+    pub(super) fn skipped_caveat(&self) -> Option<String> {
+        self.has_skipped_warning.get().then(|| MAY_BE_INCOMPLETE.to_owned())
+    }
+
+    pub(super) async fn metrics(&self, piece: &Piece) -> Result<Vec<String>, Miss> {
+        Ok(self.look_up(piece.start_ms..piece.end_ms, 0).await?.data)
+    }
+
+    async fn look_up(
         &self,
-        start_ms: i64,
-        end_ms: i64,
-        limit: Option<usize>,
-    ) -> Result<Vec<String>, Miss> {
+        times: Range<i64>,
+        limit: usize,
+    ) -> Result<ApiResponse<Vec<String>>, Miss> {
         let mut question = self.question(&["label", METRIC_NAME, "values"])?;
-        question = question.with("start", &seconds(start_ms)).with("end", &seconds(end_ms - 1));
-        question = question.with("limit", &limit.unwrap_or(0).to_string());
+        question = question.with("start", &seconds(times.start));
+        question = question.with("end", &seconds(times.end - 1)).with("limit", &limit.to_string());
         for (text, _) in &self.selectors {
             question = question.with("match[]", text);
         }
         let (_, body) = self.fetch(&question).await?;
-        let names: ApiResponse<Vec<String>> = serde_json::from_slice(&body)
-            .map_err(|error| Miss::Final(format!("--node is no granary node: {error}")))?;
-        Ok(names.data)
+        serde_json::from_slice(&body)
+            .map_err(|error| Miss::Final(format!("--node is no granary node: {error}")))
     }
 
     pub(super) async fn read(&self, piece: &Piece) -> Result<Read, Miss> {
         let dedup = !self.arguments.get_flag("keep-replicas");
-        let question = self.question(&["read"])?.with("export", "true");
+        let question = self.question(&["read"])?;
         let question = question.with("dedup", &dedup.to_string()).with_message(self.message(piece));
         let (headers, body) = self.fetch(&question).await?;
         if !headers.contains_key(CAVEATS_HEADER) {
@@ -127,7 +151,7 @@ impl<'a> Source<'a> {
     fn allow(&self, caveat: Caveat, text: &str) -> Result<&'static str, Miss> {
         match caveat {
             Caveat::Incomplete if self.arguments.get_flag("allow-incomplete") => {
-                Ok("the export may be incomplete, because nodes or blocks were missing")
+                Ok(MAY_BE_INCOMPLETE)
             }
             Caveat::NotRestored if self.arguments.get_flag("allow-incomplete") => {
                 Ok("the export ignores the deletions and corrections of an earlier cluster")
@@ -179,6 +203,7 @@ impl<'a> Source<'a> {
         Ok((question.map_err(|error| Miss::Final(error.to_string()))?)
             .with("tenant", self.tenant.as_str())
             .with("tenant_label", "false")
+            .with("export", "true")
             .with("count_as_read", "false")
             .with("partial_response", &partial)
             .waiting(RESPONSE_TIMEOUT))

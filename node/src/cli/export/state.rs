@@ -1,20 +1,26 @@
 //! Divides an export into pieces that fit into one query, and remembers which are done.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, TryLockError};
 use std::io::{ErrorKind, Write};
 use std::ops::{Range, RangeInclusive};
 use std::path::PathBuf;
 
+use proto::Labels;
 use serde::{Deserialize, Serialize};
 
+use super::losses::{Kind, Losses};
 use crate::backfill::date;
 use crate::cli::CliError;
+use crate::cli::progress::Bar;
 
 /// After a smaller response, the next piece is twice as long.
 const GROW_BELOW_BYTES: usize = 16 << 20;
 /// A single metric is not divided further.
 const LENGTH_MS_MIN: i64 = 1_000;
+/// A greater [`State::unconfirmed`] is from 0.6, which saved the checksum of one request there.
+const UNCONFIRMED_MAX: u64 = 1 << 32;
+const REQUEST_SAMPLES_OF_0_6: u64 = 20_000;
 
 /// Some metrics at some times. The end is exclusive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,13 +29,27 @@ pub(super) struct Piece {
     pub end_ms: i64,
     /// `None` stands for all.
     pub metrics: Option<Vec<String>>,
-    /// The labels and the time of the last sample that the receiver has acknowledged.
+    /// All samples up to these labels and this time are accounted for.
     pub sent: Option<(Vec<(String, String)>, i64)>,
+    /// So are those of some later series, up to a time. The keys are their IDs.
+    #[serde(default)]
+    pub settled: BTreeMap<String, i64>,
+}
+
+impl Piece {
+    /// Records that all series up to this one are accounted for.
+    pub(super) fn pass(&mut self, labels: &Labels) {
+        let pairs = labels.iter().map(|(name, value)| (name.into(), value.into()));
+        self.sent = Some((pairs.collect(), i64::MAX));
+    }
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Totals {
+    /// Those that are written, or that the receiver has stored.
     pub samples: u64,
+    #[serde(default)]
+    pub losses: Losses,
     pub blocks: u64,
     /// The length of the text.
     pub bytes: u64,
@@ -38,6 +58,23 @@ pub(super) struct Totals {
     pub has_deltas: bool,
     /// What flags have allowed.
     pub caveats: BTreeSet<String>,
+}
+
+impl Totals {
+    pub(super) fn add_left_out(&mut self, other: &Totals) {
+        self.dropped_markers += other.dropped_markers;
+        self.dropped_histograms += other.dropped_histograms;
+    }
+
+    /// The samples that were refused, and those in doubt.
+    fn lacking(&self) -> [u64; 2] {
+        [Kind::Refused, Kind::Uncertain].map(|kind| self.losses.samples(kind))
+    }
+
+    pub(super) fn account(&self) -> String {
+        let [refused, uncertain] = self.lacking();
+        format!("{} stored, {refused} refused, {uncertain} in doubt", self.samples)
+    }
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -51,7 +88,7 @@ pub(super) struct State {
     lengths_ms: RangeInclusive<i64>,
     /// The next one is last.
     pending: Vec<Piece>,
-    /// The checksum of a request that the receiver may have stored.
+    /// How many of the next samples the receiver may have stored already.
     pub unconfirmed: Option<u64>,
     pub totals: Totals,
     pub is_finished: bool,
@@ -86,6 +123,17 @@ impl State {
             self.pending.push(Piece { start_ms, end_ms: self.next_ms, ..Piece::default() });
         }
         self.pending.last().cloned()
+    }
+
+    /// The times that are in no piece yet, if there is no other work.
+    pub(super) fn rest(&self) -> Option<Range<i64>> {
+        let rest = self.next_ms..self.times.end;
+        (self.pending.is_empty() && !rest.is_empty()).then_some(rest)
+    }
+
+    /// For [`State::rest`], if it has no samples before a time, or none at all.
+    pub(super) fn skip_to(&mut self, time_ms: Option<i64>) {
+        self.next_ms = time_ms.unwrap_or(self.times.end);
     }
 
     pub(super) fn piece(&mut self) -> &mut Piece {
@@ -129,14 +177,28 @@ impl State {
         true
     }
 
+    /// The beginning of what is left.
+    pub(super) fn at_ms(&self) -> i64 {
+        self.pending.last().map_or(self.next_ms, |piece| piece.start_ms)
+    }
+
     /// From 0 to 1.
     pub(super) fn done(&self) -> f64 {
-        let at_ms = self.pending.last().map_or(self.next_ms, |piece| piece.start_ms);
-        (at_ms - self.times.start) as f64 / (self.times.end - self.times.start) as f64
+        (self.at_ms() - self.times.start) as f64 / (self.times.end - self.times.start) as f64
+    }
+
+    pub(super) fn show(&self, bar: &Bar) {
+        self.show_with(0, bar);
+    }
+
+    /// With some samples that the totals lack so far.
+    pub(super) fn show_with(&self, samples: u64, bar: &Bar) {
+        let samples = self.totals.samples + samples;
+        bar.show(self.done(), &format!("{}, {samples} samples", date(self.at_ms())));
     }
 
     /// The result goes to stderr, because the text may have gone to stdout.
-    pub(super) fn report(&self) -> Result<(), CliError> {
+    pub(super) fn report(&self, is_sent: bool) -> Result<(), CliError> {
         let Totals { samples, blocks, dropped_markers, dropped_histograms, .. } = self.totals;
         self.totals.caveats.iter().for_each(|caveat| eprintln!("warning: {caveat}"));
         for (count, what) in
@@ -152,11 +214,22 @@ impl State {
                  sum_over_time for them, not rate"
             );
         }
-        if samples == 0 {
+        eprint!("{}", self.totals.losses.warnings());
+        let end = date(self.times.end);
+        if self.totals.lacking() != [0, 0] {
+            let account = self.totals.account();
+            return Err(CliError::Failed(format!(
+                "the export up to {end} lacks samples: {account}"
+            )));
+        } else if samples == 0 {
             return Err(CliError::Failed("nothing was exported: see --match and --start".into()));
         }
-        let blocks = if blocks > 0 { format!(" in {blocks} blocks") } else { String::new() };
-        eprintln!("exported {samples} samples{blocks}, up to {}", date(self.times.end));
+        let how = match blocks {
+            _ if is_sent => format!(" ({})", self.totals.account()),
+            0 => String::new(),
+            _ => format!(" in {blocks} blocks"),
+        };
+        eprintln!("exported {samples} samples{how}, up to {end}");
         Ok(())
     }
 }
@@ -186,7 +259,7 @@ impl StateFile {
         // All URLs share a tenant's default state file.
         const ELSEWHERE: &str = "export to another path, or to a URL with another --state-file";
         let Some((path, _)) = &self.0 else { return Ok(None) };
-        let why = match fs::read(path).map(|bytes| serde_json::from_slice::<State>(&bytes)) {
+        let why = match fs::read(path).map(|bytes| parse(&bytes)) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => error.to_string(),
             Ok(Err(error)) => format!("it is no state of an export: {error}"),
@@ -218,13 +291,32 @@ impl StateFile {
     }
 }
 
+fn parse(bytes: &[u8]) -> serde_json::Result<State> {
+    let mut state: State = serde_json::from_slice(bytes)?;
+    if state.unconfirmed > Some(UNCONFIRMED_MAX) {
+        state.unconfirmed = Some(REQUEST_SAMPLES_OF_0_6);
+    }
+    Ok(state)
+}
+
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use proptest::prelude::*;
 
     use super::*;
+
+    #[test]
+    fn the_state_of_0_6_goes_on_at_its_sample() {
+        let saved = r#"{"request":["--tenant=a"],"began_ms":9,"times":{"start":0,"end":9},
+            "next_ms":5,"length_ms":5,"lengths_ms":{"start":5,"end":5},"pending":[{"start_ms":0,
+            "end_ms":5,"metrics":null,"sent":[[["__name__","m"]],3]}],"is_finished":false,
+            "unconfirmed":14695981039346656037,"totals":{"samples":4,"blocks":0,"bytes":0,
+            "dropped_markers":0,"dropped_histograms":0,"has_deltas":false,"caveats":[]}}"#;
+        let mut state = parse(saved.as_bytes()).unwrap();
+        assert_eq!(state.unconfirmed, Some(REQUEST_SAMPLES_OF_0_6));
+        assert_eq!(state.totals.account(), "4 stored, 0 refused, 0 in doubt");
+        assert_eq!(state.next().unwrap().sent.unwrap().1, 3);
+    }
 
     proptest! {
         #[test]

@@ -1,7 +1,6 @@
 //! Shows the progress of an import: a line for each block, and on a terminal what goes on now.
 
 use std::collections::BTreeMap;
-use std::io::{IsTerminal, Write};
 
 use proto::TenantName;
 use query::functions::rfc3339;
@@ -9,10 +8,8 @@ use storage::block::BlockMeta;
 use storage::import::Progress;
 
 use crate::cli::CliError;
-use crate::cli::grid::{Grid, printable};
-
-/// Without a terminal, a text gets a line of progress after so many of its own.
-const LOGGED_LINES: u64 = 1 << 24;
+use crate::cli::grid::Grid;
+use crate::cli::progress::Bar;
 
 /// What the retention of the cluster does to a block at once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,9 +41,7 @@ pub(super) struct Report {
     /// Raw, 5 minutes and 1 hour, if a node was asked.
     retention_ms: Option<[i64; 3]>,
     warned_of: Vec<Expiry>,
-    is_terminal: bool,
-    /// Whether the terminal's last line is one that gets overwritten.
-    has_open_line: bool,
+    bar: Bar,
     found: usize,
     imported: usize,
     present: usize,
@@ -57,15 +52,14 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn new(now_ms: i64, is_dry: bool, names_tenants: bool) -> Report {
-        let is_terminal = std::io::stderr().is_terminal();
-        Report { now_ms, is_dry, names_tenants, is_terminal, ..Report::default() }
+        Report { now_ms, is_dry, names_tenants, ..Report::default() }
     }
 
     /// The next blocks are for this tenant.
     pub(super) fn begin(&mut self, tenant: &TenantName, kept_ms: Option<[i64; 3]>, has_days: bool) {
         if self.names_tenants {
             self.warned_of.clear();
-            self.line(&format!("tenant {tenant}:"));
+            self.bar.line(&format!("tenant {tenant}:"));
         }
         self.tenant = tenant.to_string();
         self.totals.entry(tenant.to_string()).or_default();
@@ -75,36 +69,34 @@ impl Report {
 
     pub(super) fn tell(&mut self, progress: Progress<'_>) {
         match progress {
-            Progress::Lines(lines) if !self.is_terminal && lines % LOGGED_LINES == 0 => {
-                self.line(&format!("{lines} lines are read"));
-            }
-            Progress::Lines(lines) => self.open_line(&format!("{lines} lines are read")),
+            Progress::Lines(lines) => self.bar.show_activity(&format!("{lines} lines are read")),
             Progress::Found(blocks) => self.found += blocks,
             Progress::Begun(meta) => {
                 self.warn_of_expiry(meta);
                 self.current = self.heading(meta);
-                self.open_line(&format!("{}: verifying", self.current));
+                self.bar.show_activity(&format!("{}: verifying", self.current));
             }
             Progress::Sent(sent, all) => {
-                self.open_line(&format!("{}: {} of {}", self.current, size(sent), size(all)));
+                let what = format!("{}: {} of {}", self.current, size(sent), size(all));
+                self.bar.show(sent as f64 / all.max(1) as f64, &what);
             }
             Progress::Imported(meta) => self.count(meta),
             Progress::Present(meta) => {
-                self.line(&format!("{}: is in the bucket already", self.heading(meta)));
+                self.bar.line(&format!("{}: is in the bucket already", self.heading(meta)));
                 self.present += 1;
                 self.totals.entry(self.tenant.clone()).or_default().present += 1;
             }
             Progress::Refused(why) => {
                 self.refused += 1;
-                self.line(&format!("refused: {why}"));
+                self.bar.line(&format!("refused: {why}"));
             }
-            Progress::LeftInWal(end_ms) => self.line(&format!(
+            Progress::LeftInWal(end_ms) => self.bar.line(&format!(
                 "warning: samples after {} are only in the write-ahead log, and are not imported. \
                  Unless remote write has sent them, take a snapshot: with --web.enable-admin-api, \
                  POST to /api/v1/admin/tsdb/snapshot. Then import snapshots/NAME",
                 date(end_ms)
             )),
-            Progress::Warning(text) => self.line(&format!("warning: {text}")),
+            Progress::Warning(text) => self.bar.line(&format!("warning: {text}")),
         }
     }
 
@@ -119,7 +111,7 @@ impl Report {
         let bytes: u64 = meta.file_bytes().values().sum();
         let samples = meta.stats.num_samples;
         let name = if self.is_dry { String::new() } else { format!(", as {}", meta.ulid) };
-        self.line(&format!("{}: {samples} samples, {}{name}", self.current, size(bytes)));
+        self.bar.line(&format!("{}: {samples} samples, {}{name}", self.current, size(bytes)));
         self.imported += 1;
         let totals = self.totals.entry(self.tenant.clone()).or_default();
         totals.blocks += 1;
@@ -141,30 +133,15 @@ impl Report {
             Expiry::Raw => (kept_ms[0], "keep only downsampled data of"),
             Expiry::Whole => (kept_ms.into_iter().max().unwrap_or(0), "delete at once"),
         };
-        self.line(&format!(
+        self.bar.line(&format!(
             "warning: the nodes will {effect} the blocks that end before {}; see \
              --retention.resolution-raw and the limits file",
             date(self.now_ms.saturating_sub(kept_ms))
         ));
     }
 
-    fn line(&mut self, text: &str) {
-        self.end_line();
-        // If nobody can see it, the work goes on.
-        let _ = writeln!(std::io::stderr(), "{}", printable(text));
-    }
-
-    fn open_line(&mut self, text: &str) {
-        if self.is_terminal {
-            self.has_open_line = true;
-            let _ = write!(std::io::stderr(), "\r\x1b[K{text} ");
-        }
-    }
-
-    pub(super) fn end_line(&mut self) {
-        if std::mem::take(&mut self.has_open_line) {
-            let _ = write!(std::io::stderr(), "\r\x1b[K");
-        }
+    pub(super) fn end_line(&self) {
+        self.bar.clear();
     }
 
     pub(super) fn has_blocks(&self) -> bool {

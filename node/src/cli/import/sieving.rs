@@ -173,7 +173,8 @@ pub(super) fn replacing<'a>(
     rules: &ClusterRules,
     now_ms: i64,
 ) -> Result<(Scope<'a>, Sieve), CliError> {
-    let times = time_ms(arguments, "start")?.unwrap_or(0)..time_ms(arguments, "end")?.unwrap_or(0);
+    let start_ms = time_ms(arguments, "start", now_ms)?.unwrap_or(0);
+    let times = start_ms..time_ms(arguments, "end", now_ms)?.unwrap_or(0);
     if times.is_empty()
         || times.start % HOUR_MS != 0
         || times.end % HOUR_MS != 0

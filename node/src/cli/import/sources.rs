@@ -156,7 +156,7 @@ pub(super) fn of(
             (Some(system), None) => {
                 refuse(arguments, &["match"], "a bucket")?;
                 let writer = if system == "cortex" { Writer::Cortex } else { Writer::Mimir };
-                let times = times_of(arguments, i64::MAX)?;
+                let times = times_of(arguments, now_ms, i64::MAX)?;
                 runtime.block_on(of_bucket(&choice, path, writer, times))?
             }
             (None, None) => {
@@ -178,9 +178,9 @@ fn refuse(arguments: &ArgMatches, flags: &[&str], source: &str) -> Result<(), Cl
     }
 }
 
-fn times_of(arguments: &ArgMatches, latest_ms: i64) -> Result<Range<i64>, CliError> {
-    let end_ms = time_ms(arguments, "end")?.unwrap_or(latest_ms).min(latest_ms);
-    let times = time_ms(arguments, "start")?.unwrap_or(i64::MIN)..end_ms;
+fn times_of(arguments: &ArgMatches, now_ms: i64, latest_ms: i64) -> Result<Range<i64>, CliError> {
+    let end_ms = time_ms(arguments, "end", now_ms)?.unwrap_or(latest_ms).min(latest_ms);
+    let times = time_ms(arguments, "start", now_ms)?.unwrap_or(i64::MIN)..end_ms;
     if times.is_empty() {
         Err(usage("--start must be in the past, and before --end"))
     } else {
@@ -236,7 +236,7 @@ async fn of_server(
             "--start is needed: give the time of the oldest sample, or an earlier one",
         ));
     }
-    let times = times_of(arguments, now_ms)?;
+    let times = times_of(arguments, now_ms, now_ms)?;
     let url = url_of("PATH", url).map_err(|_| usage("the source is no HTTP address"))?;
     if url.path().contains("/select/multitenant") {
         return Err(usage("that path mixes all accounts: give the address of vmselect without it"));

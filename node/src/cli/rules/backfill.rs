@@ -21,7 +21,7 @@ use crate::cli::correction::{self, Scope, unchanged};
 use crate::cli::grid::{Grid, printable};
 use crate::cli::import::{Scratch, ask_node, check_bucket};
 use crate::cli::progress::Bar;
-use crate::cli::times::time_ms;
+use crate::cli::times::{self, seconds, time_ms};
 use crate::cli::{CliError, notation, print};
 
 /// A request may run several queries, each until `--query.timeout`.
@@ -34,15 +34,8 @@ pub(super) fn command() -> Command {
             .value_name("NAME")
             .required(true)
             .help("Tenant of the rules"),
-        Arg::new("start")
-            .long("start")
-            .value_name("TIME")
-            .required(true)
-            .help("First time, in RFC 3339 or Unix seconds"),
-        Arg::new("end")
-            .long("end")
-            .value_name("TIME")
-            .help("Last time [default: each group's last evaluation]"),
+        times::argument("start", "First time").required(true),
+        times::argument("end", "Last time [default: each group's last evaluation]"),
         Arg::new("namespace")
             .long("namespace")
             .value_name("NAME")
@@ -97,8 +90,8 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         bucket_config(arguments)?;
     }
     let cluster = ask_node(arguments, &tenant)?.expect("--node has a default");
-    let mut backfill = backfill_of(arguments)?;
-    let mut terminal = Terminal::new(arguments, now_ms);
+    let mut backfill = backfill_of(arguments, now_ms())?;
+    let mut terminal = Terminal { arguments, uploads: None, bar: Bar::default() };
     let plan = backfill.plan(&mut terminal);
     terminal.bar.clear();
     let mut plan = plan.map_err(|why| CliError::Failed(printable(&why)))?;
@@ -187,9 +180,9 @@ fn scope_of<'a>(
     Ok(Some(Scope { arguments, tenant: tenant.clone(), selectors, times: start_ms..end_ms }))
 }
 
-fn backfill_of(arguments: &ArgMatches) -> Result<Backfill, CliError> {
+fn backfill_of(arguments: &ArgMatches, now_ms: i64) -> Result<Backfill, CliError> {
     let mut parameters = Vec::new();
-    for name in ["tenant", "start", "end", "namespace", "group", "rule"] {
+    for name in ["tenant", "namespace", "group", "rule"] {
         match arguments.get_one::<String>(name) {
             // An unset variable of a script must not widen the backfill.
             Some(value) if value.is_empty() => {
@@ -199,7 +192,9 @@ fn backfill_of(arguments: &ArgMatches) -> Result<Backfill, CliError> {
         }
     }
     parameters.extend(arguments.get_flag("replace").then(|| ("replace", "true".to_owned())));
-    time_ms(arguments, "start").and(time_ms(arguments, "end"))?;
+    for name in ["start", "end"] {
+        parameters.extend(time_ms(arguments, name, now_ms)?.map(|ms| (name, seconds(ms))));
+    }
     Ok(Backfill {
         parameters,
         has_exact_labels: arguments.get_flag("exact-labels"),
@@ -313,12 +308,6 @@ struct Terminal<'t, 'u> {
     arguments: &'t ArgMatches,
     uploads: Option<Uploads<'u>>,
     bar: Bar,
-}
-
-impl<'t> Terminal<'t, '_> {
-    fn new(arguments: &'t ArgMatches, now_ms: fn() -> i64) -> Self {
-        Terminal { arguments, uploads: None, bar: Bar::new(now_ms) }
-    }
 }
 
 impl Surroundings for Terminal<'_, '_> {

@@ -88,6 +88,10 @@ impl QueryApi {
         if is_alert || is_strict_user {
             options.reader = ReaderKind::Unattended;
         }
+        // `granary export` skips the times in which its lookups find nothing.
+        if params.flag("export", false)? && request.path().ends_with("/values") {
+            options.reader = ReaderKind::Export;
+        }
         if let Some(ms) = params.duration("timeout")? {
             options.timeout = Duration::from_millis(u64::try_from(ms).unwrap_or(0));
         }

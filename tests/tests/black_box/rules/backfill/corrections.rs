@@ -98,6 +98,24 @@ fn an_import_replaces_some_hours_and_each_correction_can_be_undone() {
 }
 
 #[test]
+fn an_import_prints_the_backfill_that_corrects_the_rules_which_read_its_series() {
+    let rules = "[{record: r, expr: 'sum(last_over_time(m[10m]))'}, {record: other, expr: x}]";
+    let cluster = start(&format!("groups: [{{name: g, interval: 10m, rules: {rules}}}]"));
+    let start_ms = days_ago(3);
+    import(&cluster, "a", start_ms - HOUR_MS, &[(r#"m{job="x"}"#, vec![Some(9); 30])]);
+    wait_values(&cluster, "m", &[9.0; 30]);
+    backfill(&cluster, [start_ms, start_ms + 3 * HOUR_MS - 1], &["--rule=r"]).unwrap();
+    let said = replace(&cluster, start_ms, &[r#"m{job="x"} 2"#], &["--yes"]).unwrap();
+    assert!(!said.contains("other"), "{said}");
+    let (_, command) = said.split_once("granary rules backfill ").expect("it names the command");
+    let flags = command.split_whitespace().take(5).map(|flag| flag.replace('\'', ""));
+    let flags = Vec::from_iter(flags.chain(["--yes".to_owned()]));
+    let all = ["rules", "backfill"].into_iter().chain(flags.iter().map(String::as_str));
+    run(&cluster, &Vec::from_iter(all)).unwrap();
+    assert_eq!(values(&cluster, "r").iter().filter(|value| **value == 2.0).count(), 6);
+}
+
+#[test]
 fn a_backfill_replaces_wrong_results_and_those_that_were_computed_from_them() {
     let cluster = start(
         "groups:

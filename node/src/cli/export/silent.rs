@@ -1,0 +1,182 @@
+//! What receivers are known to drop although they accept the request.
+
+use proto::labels::METRIC_NAME;
+use proto::{Labels, is_stale};
+use query::syntax::parse_duration_ms;
+use storage::chunk::Value;
+
+use super::delivery::Run;
+use super::losses::{Kind, Losses};
+use crate::cli::notation::is_plain;
+
+/// VictoriaMetrics' month.
+const MONTH_MS: f64 = 31.0 * 86_400_000.0;
+const NAN: &str = "VictoriaMetrics drops NaN";
+const ODD_NAME: &str = "Prometheus 2 drops series with dots or other such characters in a name";
+pub(super) const OVER_SERIES_LIMIT: &str = "VictoriaMetrics has dropped so many since its start, \
+    for its limits of new series (-storage.maxHourlySeries, -storage.maxDailySeries)";
+
+/// The limits of VictoriaMetrics. Zero is no limit.
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct SilentLimits {
+    /// Whether they apply to this receiver.
+    is_victoria: bool,
+    labels: usize,
+    name_bytes: usize,
+    value_bytes: usize,
+    retention_ms: i64,
+    too_old: String,
+}
+
+impl SilentLimits {
+    /// The defaults, for a receiver that may be something else.
+    pub(super) fn of_unknown() -> SilentLimits {
+        SilentLimits { is_victoria: false, ..SilentLimits::of_victoria("") }
+    }
+
+    /// A flag that its metrics lack is assumed to have its default.
+    pub(super) fn of_victoria(metrics: &str) -> SilentLimits {
+        let retention = flag(metrics, "retentionPeriod").and_then(|it| Some((it, period_ms(it)?)));
+        let too_old = match retention {
+            Some((text, _)) => {
+                format!("VictoriaMetrics drops what is older than its -retentionPeriod={text}")
+            }
+            None => "VictoriaMetrics drops what is older than its -retentionPeriod, by default a \
+                     month. If it is long enough, give --trust-receiver"
+                .to_owned(),
+        };
+        SilentLimits {
+            is_victoria: true,
+            labels: number(metrics, "maxLabelsPerTimeseries").unwrap_or(40),
+            name_bytes: number(metrics, "maxLabelNameLen").unwrap_or(256),
+            value_bytes: number(metrics, "maxLabelValueLen").unwrap_or(4_096),
+            retention_ms: retention.map_or(MONTH_MS as i64, |(_, ms)| ms),
+            too_old,
+        }
+    }
+
+    /// Records the accepted samples that may be dropped. Returns how many count as stored.
+    pub(super) fn sift(&self, run: Run<'_>, now_ms: i64, kind: Kind, losses: &mut Losses) -> u64 {
+        let Run { labels, samples } = run;
+        let kind = if self.is_victoria { kind } else { Kind::Risky };
+        let mut dropped = 0;
+        if let Some(why) = self.excess(labels) {
+            dropped += losses.add(kind, &why, labels, samples.iter().map(|it| it.0));
+        } else if self.is_victoria {
+            let oldest_ms = now_ms.saturating_sub(self.retention_ms);
+            let (old, rest) = samples.split_at(samples.partition_point(|it| it.0 < oldest_ms));
+            dropped += losses.add(kind, &self.too_old, labels, old.iter().map(|it| it.0));
+            let nans = rest.iter().filter(|(_, value)| is_plain_nan(value));
+            dropped += losses.add(kind, NAN, labels, nans.map(|it| it.0));
+        } else if !has_plain_names(labels) {
+            losses.add(kind, ODD_NAME, labels, samples.iter().map(|it| it.0));
+        }
+        samples.len() as u64 - if kind == Kind::Risky { 0 } else { dropped }
+    }
+
+    fn excess(&self, labels: &Labels) -> Option<String> {
+        let longest_name = labels.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
+        let longest_value = labels.iter().map(|(_, value)| value.len()).max().unwrap_or(0);
+        let all = [
+            (labels.iter().count(), self.labels, "labels (-maxLabelsPerTimeseries)"),
+            (longest_name, self.name_bytes, "bytes in a name (-maxLabelNameLen)"),
+            (longest_value, self.value_bytes, "bytes in a value (-maxLabelValueLen)"),
+        ];
+        let (_, limit, what) = all.iter().find(|(found, limit, _)| *limit > 0 && found > limit)?;
+        Some(format!("VictoriaMetrics drops series with over {limit} {what}"))
+    }
+}
+
+fn is_plain_nan(value: &Value) -> bool {
+    matches!(value, Value::Float(value) if value.is_nan() && !is_stale(*value))
+}
+
+fn has_plain_names(labels: &Labels) -> bool {
+    labels.iter().all(|(name, value)| match name {
+        METRIC_NAME => is_plain(value, ":"),
+        _ => is_plain(name, ""),
+    })
+}
+
+/// The value in a line such as `flag{name="retentionPeriod", value="1M", is_set="false"} 1`.
+fn flag<'m>(metrics: &'m str, name: &str) -> Option<&'m str> {
+    let start = format!("flag{{name=\"{name}\",");
+    let rest = metrics.lines().find_map(|line| line.strip_prefix(&start))?;
+    rest.trim_start().strip_prefix("value=\"")?.split('"').next()
+}
+
+fn number(metrics: &str, name: &str) -> Option<usize> {
+    flag(metrics, name)?.parse().ok()
+}
+
+/// A number without a unit means months.
+fn period_ms(text: &str) -> Option<i64> {
+    match text.trim_end_matches('M').parse::<f64>() {
+        Ok(months) => Some((months * MONTH_MS) as i64),
+        Err(_) => parse_duration_ms(&text.to_lowercase()).ok(),
+    }
+}
+
+/// The samples that it has dropped for its limits of new series; `None` without such a limit.
+pub(super) fn over_series_limit(metrics: &str) -> Option<u64> {
+    let counts = metrics.lines().filter_map(|line| {
+        line.split_once("_series_limit_rows_dropped_total ")?.1.trim().parse::<u64>().ok()
+    });
+    let limits = ["storage.maxHourlySeries", "storage.maxDailySeries"];
+    limits
+        .iter()
+        .any(|name| flag(metrics, name).is_some_and(|value| value != "0"))
+        .then(|| counts.fold(0, u64::saturating_add))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proto::STALE_NAN_BITS;
+
+    use super::*;
+
+    const DAY_MS: i64 = 86_400_000;
+    const METRICS: &str = r#"flag{name="maxLabelsPerTimeseries", value="2", is_set="true"} 1
+flag{name="retentionPeriod", value="1y", is_set="true"} 1
+flag{name="storage.maxDailySeries", value="5", is_set="true"} 1
+vm_daily_series_limit_rows_dropped_total 7
+"#;
+
+    /// How many of four samples count as stored, in doubt and risky. One is two months old.
+    fn sifted(limits: &SilentLimits, names: &[&str]) -> [u64; 3] {
+        let labels = Labels::from_pairs(names.iter().map(|name| (name, "v"))).unwrap();
+        let samples = [(0, 1.0), (60, 1.0), (61, f64::NAN), (62, f64::from_bits(STALE_NAN_BITS))];
+        let samples = samples.map(|(day, value)| (day * DAY_MS, Value::Float(value)));
+        let mut losses = Losses::default();
+        let run = Run { labels: &labels, samples: &samples };
+        let stored = limits.sift(run, 63 * DAY_MS, Kind::Uncertain, &mut losses);
+        [stored, losses.samples(Kind::Uncertain), losses.samples(Kind::Risky)]
+    }
+
+    #[test]
+    fn only_the_limits_of_this_receiver_make_samples_uncertain() {
+        let long = "n".repeat(257);
+        let unknown = SilentLimits::of_unknown();
+        let by_default = SilentLimits::of_victoria("");
+        let by_flags = SilentLimits::of_victoria(METRICS);
+        assert_eq!(sifted(&unknown, &["a"]), [4, 0, 0]);
+        assert_eq!(sifted(&unknown, &[&long]), [4, 0, 4]);
+        assert_eq!(sifted(&unknown, &["a.b"]), [4, 0, 4]);
+        assert_eq!(sifted(&by_default, &["a.b", "c", "d"]), [2, 2, 0]);
+        assert_eq!(sifted(&by_default, &[&long]), [0, 4, 0]);
+        assert_eq!(sifted(&by_flags, &["a", "b"]), [3, 1, 0]);
+        assert_eq!(sifted(&by_flags, &["a", "b", "c"]), [0, 4, 0]);
+        assert_eq!([METRICS, ""].map(over_series_limit), [Some(7), None]);
+        assert_eq!(["2", "2M", "62d"].map(period_ms), [Some(62 * DAY_MS); 3]);
+    }
+
+    proptest! {
+        #[test]
+        fn any_value_of_a_flag_leaves_usable_limits(value in "[-0-9.eMydinf\"]{0,8}") {
+            let metrics = METRICS.replace("1y", &value).replace("\"2\"", &format!("\"{value}\""));
+            let counts = sifted(&SilentLimits::of_victoria(&metrics), &["a"]);
+            prop_assert_eq!(counts.iter().sum::<u64>(), 4);
+        }
+    }
+}
