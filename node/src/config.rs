@@ -31,6 +31,7 @@ mod whole;
 pub(crate) mod yaml;
 
 pub use self::bucket::{BucketConfig, StoreConfig, TimeBound};
+pub(crate) use self::bucket::{PART_BYTES_MAX, PART_BYTES_MIN};
 pub use self::cluster::{ClusterConfig, PeerPki, PeerTrust};
 pub(crate) use self::compact::retention;
 pub use self::compact::{CompactConfig, CompactMode};

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use crate::actors::root::Actors;
 use crate::actors::{Services, Times, cut, replication, settings};
 use crate::blocks::Blocks;
-use crate::blocks::shipping::{OpenBucket, open_bucket};
+use crate::blocks::shipping::{OpenBucket, open_bucket_from};
 use crate::config::{Config, NodeConfig, RuleObjectsConfig, millis, retention_ms};
 use crate::damage::JournalDamage;
 use crate::env::{Env, GrpcListener, Incoming, Kubernetes, LoadedFiles, Reloads, run_blocking};
@@ -278,7 +278,7 @@ impl Start {
         let grpc_address = self.listeners.grpc_address;
         let http_address = self.listeners.http.address();
         let write_address = self.listeners.write.address();
-        let bucket = open_bucket(&self.config, &self.env)?;
+        let bucket = open_bucket_from(&self.config, &self.config.bucket_file, &self.env)?;
         let bucket = bucket.map(|bucket| bucket.counted(self.metrics.clone()));
         let cluster = self.open_cluster(grpc_address, http_address, bucket.as_ref()).await?;
         cluster.report_readiness(false);

@@ -6,6 +6,7 @@
 
 mod access;
 mod arrivals;
+pub mod check;
 pub mod compaction;
 mod contents;
 mod deleted;

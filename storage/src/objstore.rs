@@ -26,8 +26,10 @@ mod keys;
 mod link;
 mod lists;
 mod prefix;
+mod reopening;
 mod s3;
 mod tls;
+mod tokens;
 mod trouble;
 mod variables;
 mod xml;
@@ -49,10 +51,12 @@ use directory::Directory;
 use gcs::GcsOptions;
 use keys::Section;
 use prefix::{TwoPrefixes, folder_of};
+use reopening::Reopening;
 use s3::S3Options;
 use variables::Variables;
 
 pub use counted::{CountedRequest, RequestCounter};
+pub(crate) use lists::FOLDER_OBJECT;
 pub use s3::S3Config;
 
 /// Longest configuration that is read, bytes.
@@ -203,6 +207,11 @@ impl ObjstoreConfig {
         self.open_with(&Variables::of_process())
     }
 
+    /// The same if this was parsed from a file. New credentials in it take effect within seconds.
+    pub fn open_watching(&self, file: &Path) -> Result<Bucket, StorageError> {
+        self.open_from(Some(file.to_owned()), &Variables::of_process())
+    }
+
     /// The same for a look at the bucket: it creates no container.
     pub fn open_existing(&self) -> Result<Bucket, StorageError> {
         let mut config = self.clone();
@@ -211,18 +220,45 @@ impl ObjstoreConfig {
     }
 
     fn open_with(&self, variables: &Variables) -> Result<Bucket, StorageError> {
-        let bucket = match &self.provider {
+        self.open_from(None, variables)
+    }
+
+    fn open_from(
+        &self,
+        file: Option<PathBuf>,
+        variables: &Variables,
+    ) -> Result<Bucket, StorageError> {
+        let bucket = match self.is_directory() {
+            true => self.open_whole(variables)?,
+            false => Reopening::open(self, file, variables)?,
+        };
+        Ok(if self.prefix.is_empty() { bucket } else { self.below_prefix(bucket) })
+    }
+
+    /// The files with credentials and certificates that opening the store reads.
+    fn key_files(&self, variables: &Variables) -> Vec<String> {
+        match &self.provider {
+            Provider::S3(s3) => s3.key_files(&self.s3, variables),
+            Provider::Gcs { .. } => self.gcs.key_files(variables),
+            Provider::Azure { .. } => self.azure.http.tls.paths(),
+            Provider::Filesystem { .. } => Vec::new(),
+        }
+    }
+
+    /// Without the prefix.
+    fn open_whole(&self, variables: &Variables) -> Result<Bucket, StorageError> {
+        Ok(match &self.provider {
             Provider::S3(s3) => Bucket::from_store(s3.open(&self.s3, variables)?, s3.name()),
             Provider::Filesystem { directory } => {
                 let directory = self.directory_in_use(directory);
                 let name = format!("the directory {}", directory.display());
-                let bucket = Bucket::from_store(Arc::new(Directory::open(directory)?), name);
+                let store = Directory::open(directory, folder_of(&self.prefix))?;
+                let bucket = Bucket::from_store(Arc::new(store), name);
                 Bucket { secret_key_name: "directory", ..bucket }
             }
             Provider::Gcs { bucket } => self.gcs.open(bucket, variables)?,
             Provider::Azure { container } => self.azure.open(container, variables)?,
-        };
-        Ok(if self.prefix.is_empty() { bucket } else { self.below_prefix(bucket) })
+        })
     }
 
     fn directory_in_use<'a>(&'a self, typed: &'a Path) -> &'a Path {
@@ -319,7 +355,7 @@ impl Bucket {
 }
 
 /// Whether the store refused a request. The errors of lists show that only in their text.
-fn is_denied(error: &object_store::Error) -> bool {
+pub(crate) fn is_denied(error: &object_store::Error) -> bool {
     use object_store::Error;
     let text = error.to_string();
     let codes = [
@@ -331,6 +367,13 @@ fn is_denied(error: &object_store::Error) -> bool {
     ];
     matches!(error, Error::PermissionDenied { .. } | Error::Unauthenticated { .. })
         || codes.iter().any(|code| text.contains(code))
+}
+
+/// Whether the store has asked for fewer requests, and retries have not helped.
+pub(crate) fn is_throttled(error: &StorageError) -> bool {
+    let StorageError::Bucket { source, .. } = error else { return false };
+    let text = with_causes(source);
+    ["429 Too Many Requests", "503 Service Unavailable"].iter().any(|code| text.contains(code))
 }
 
 fn invalid(message: String) -> StorageError {

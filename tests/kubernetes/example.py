@@ -2,6 +2,7 @@
 
 import json
 import re
+import time
 import urllib.request
 
 import guide
@@ -96,6 +97,18 @@ def commands(release: Release) -> None:
     bucket = release.api.data("secrets", release.namespace, "granary-bucket") or {}
     shell(f"{granary} bucket verify --objstore.config-file=/dev/stdin", bucket["bucket.yml"])
     shell(f"{granary} rules check /dev/stdin", "groups: []")
+    shell(f"{granary} bucket check")
+    patch = json.dumps({"stringData": {"bucket.yml": bucket["bucket.yml"] + "\n# New keys.\n"}})
+    shell(
+        f"kubectl patch -n {release.namespace} secret granary-bucket --patch-file=/dev/stdin", patch
+    )
+
+    def has_read_again() -> bool:
+        # A change of the pod makes the kubelet update its volumes at once.
+        release.kubectl(f"annotate --overwrite pod granary-0 test/time={time.time()}")
+        return "the credentials were read again" in release.kubectl("logs granary-0")
+
+    wait("the node reads the changed Secret", has_read_again, pause_seconds=1)
 
 
 def nginx(release: Release) -> None:

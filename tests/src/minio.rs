@@ -82,6 +82,23 @@ impl Minio {
         )
     }
 
+    /// The keys for a bucket file, of credentials that may do only what this policy allows.
+    pub fn keys_with(&self, policy: &str) -> String {
+        let mut curl = Command::new("curl");
+        curl.args(["--silent", "--noproxy", "*", "--cacert"]).arg(&self.ca_file);
+        curl.args(["--aws-sigv4", "aws:amz:eu-west-1:sts", "--user"]);
+        curl.arg(format!("{ACCESS_KEY}:{SECRET_KEY}"));
+        curl.args(["--data", "Action=AssumeRole&Version=2011-06-15", "--data-urlencode"]);
+        curl.arg(format!("Policy={policy}")).arg(format!("https://{}/", self.s3));
+        let response = String::from_utf8(curl.output().expect("curl can be run").stdout);
+        let response = response.expect("the response is text");
+        let [id, secret, token] = ["AccessKeyId", "SecretAccessKey", "SessionToken"].map(|name| {
+            let rest = response.split_once(&format!("<{name}>")).expect(&response).1;
+            rest.split('<').next().unwrap_or_default()
+        });
+        format!("access_key: '{id}', secret_key: '{secret}', session_token: '{token}'")
+    }
+
     /// Copies the blocks below a prefix into a folder, with curl.
     pub fn download_blocks(&self, prefix: &str, to: &Path) {
         for block in std::fs::read_dir(self.folder_of(prefix)).into_iter().flatten().flatten() {

@@ -26,6 +26,7 @@ use crate::read::stored::ListStanding;
 
 mod opening;
 
+pub(crate) use opening::open_bucket_from;
 pub use opening::{OpenBucket, open_bucket};
 
 /// Blocks that are uploaded at the same time. Each needs the memory of one part of a file.

@@ -304,6 +304,7 @@ fn bucket() -> Command {
         .after_long_help(example("  granary bucket verify --objstore.config-file=bucket.yml"));
     group("bucket", "Inspect and manage the object storage bucket", "  granary bucket show")
         .subcommands([
+            super::bucket::check::command(),
             show,
             ls,
             inspect,

@@ -14,9 +14,9 @@ use super::value::{
 use super::{Config, NodeConfig};
 
 /// Smallest part that S3 takes.
-const PART_BYTES_MIN: u64 = 5 << 20;
+pub(crate) const PART_BYTES_MIN: u64 = 5 << 20;
 /// A part is in memory as a whole, and one blocking call reads it.
-const PART_BYTES_MAX: u64 = 128 << 20;
+pub(crate) const PART_BYTES_MAX: u64 = 128 << 20;
 
 /// Memory for what was read from the bucket, with [`CACHE_SHARE`] times as much or more in all.
 const CACHE_BYTES: u64 = 256 << 20;
@@ -91,7 +91,7 @@ pub(super) const BUCKET: Section = Section {
             default: Unset,
             example: "/etc/granary/bucket.yml",
             help: "File with the object storage configuration, in Thanos' YAML format.",
-            more: "",
+            more: "New credentials in it take effect without a restart.",
             hidden: false,
             set: read_bucket_file,
             get: |config| path_text(&config.bucket_file),

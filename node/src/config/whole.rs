@@ -34,7 +34,7 @@ pub struct Config {
     /// A limit to the time between two heartbeats in the bucket, for tests.
     pub(crate) heartbeat_period: Option<Duration>,
     /// The file that the bucket's YAML was read from; empty for none.
-    pub(super) bucket_file: PathBuf,
+    pub(crate) bucket_file: PathBuf,
     /// The Kubernetes node whose label has the zone; empty for none.
     pub(crate) kubernetes_node: String,
     /// Relabel rules for all senders as YAML, or their file; empty for none.

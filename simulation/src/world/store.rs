@@ -258,7 +258,7 @@ impl Store {
             return Err(Error::PermissionDenied { path: path.to_string(), source });
         }
         if self.strikes(BucketFault::Errors) {
-            return Err(failure("503: slow down"));
+            return Err(failure("503 Service Unavailable: slow down"));
         }
         if self.strikes(BucketFault::Timeouts) {
             if self.state.lock().random.percent(50) {

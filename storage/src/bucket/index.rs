@@ -11,7 +11,7 @@ use ulid::Ulid;
 
 use super::access::{is_refusal, is_refused, serves_all_files};
 use super::deleted::DeletedTenants;
-use super::listing::{ListedBlock, Listing, Objects};
+use super::listing::{ListedBlock, Listing, Objects, ReadBlocks};
 use super::pages::Pages;
 use super::pages::disk::DiskPages;
 use super::readable::{Readable, ReadableBlocks, Refreshed};
@@ -42,6 +42,7 @@ pub struct BucketIndex {
     bucket: Bucket,
     /// The last list, and when it was made.
     pub(super) listed: Mutex<(Arc<Listing>, i64)>,
+    read_since: ReadBlocks,
     pub(super) state: Mutex<ReadableBlocks>,
     pub(super) open: Cache<Ulid, BlockReader>,
     pub(super) pages: Arc<Pages>,
@@ -62,6 +63,7 @@ impl BucketIndex {
         BucketIndex {
             bucket,
             listed: Mutex::default(),
+            read_since: Mutex::default(),
             opening: Mutex::default(),
             state,
             open,
@@ -224,12 +226,12 @@ impl BucketIndex {
             tracing::warn!(%error, "old lists stay in the bucket");
         }
         let known = self.listed.lock().0.clone();
-        let mut listing = Listing::of(&self.bucket, blocks, &known).await?;
+        let mut listing = Listing::resume(&self.bucket, blocks, &known, &self.read_since).await?;
         match first {
             // Its inputs may be old blocks that have just come back.
             Some(_) if self.deleted().may_have_new(&listing, &known, &self.options()) => {
                 let all = Objects::list(&self.bucket, None).await?.blocks;
-                listing = Listing::of(&self.bucket, all, &known).await?;
+                listing = Listing::resume(&self.bucket, all, &known, &self.read_since).await?;
             }
             Some(first) => listing.add_older(&self.bucket, &known, first).await?,
             None => {}
@@ -264,6 +266,7 @@ impl BucketIndex {
     /// Reads the blocks of this list from now on, which was made at `listed_ms`.
     pub fn adopt(&self, listing: Listing, listed_ms: i64) -> Refreshed {
         *self.listed.lock() = (Arc::new(listing), listed_ms);
+        self.read_since.lock().clear();
         let deleted = self.state.lock().deleted.clone();
         self.read_with(self.options(), deleted)
     }

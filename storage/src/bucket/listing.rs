@@ -3,21 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use futures::stream::{self, StreamExt, TryStreamExt};
+use futures::stream::{BoxStream, TryStreamExt};
+use object_store::ObjectMeta;
 use object_store::path::Path as ObjectPath;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
-use super::access::{is_refusal, is_refused};
 use super::arrivals::Arrivals;
 use super::deleted::erasure::JOB_FILE;
-use super::marks::{
-    NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE, NoCompact, Reason, author_of, deletion_mark,
-};
+use super::marks::{NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE, NoCompact, Reason};
 use super::origin::Origin;
 use super::owner::FOLDER;
 use super::parse_object_path;
-use super::upload::{DELETION_MARK_FILE, fetch_meta};
+use super::upload::DELETION_MARK_FILE;
 use super::vanished::Vanished;
 use crate::StorageError;
 use crate::block::format::{INDEX_FILE, segment_path};
@@ -26,11 +24,13 @@ use crate::block::{
     ulid_text,
 };
 use crate::objstore::Bucket;
+pub(super) use metas::ReadBlocks;
+use metas::{Backoff, Unread, read_all};
+
+mod metas;
 
 /// Most objects that are listed.
 const OBJECTS_MAX: usize = 10_000_000;
-/// Concurrent reads of metas and marks.
-const READS_MAX: usize = 32;
 /// Most old blocks that a list of new blocks looks at again.
 const RELISTED_MAX: usize = 64;
 /// The same for old blocks that could not be read. A bucket may have thousands of archived ones.
@@ -236,10 +236,22 @@ impl Listing {
         objects: BTreeMap<Ulid, BTreeMap<String, u64>>,
         known: &Listing,
     ) -> Result<Listing, StorageError> {
+        Listing::resume(bucket, objects, known, &ReadBlocks::default()).await
+    }
+
+    /// The same after lists that have failed.
+    pub(super) async fn resume(
+        bucket: &Bucket,
+        objects: BTreeMap<Ulid, BTreeMap<String, u64>>,
+        known: &Listing,
+        progress: &ReadBlocks,
+    ) -> Result<Listing, StorageError> {
         let mut listing = Listing::default();
         let mut unread = Vec::new();
         for (ulid, sizes) in objects {
-            let known = known.blocks.get(&ulid).filter(|block| block.damage.is_none());
+            let read = progress.lock().get(&ulid).cloned();
+            let known = read.as_ref().or(known.blocks.get(&ulid));
+            let known = known.filter(|block| block.damage.is_none());
             let is_marked = sizes.contains_key(DELETION_MARK_FILE);
             let has_same_marks = |known: &ListedBlock| {
                 is_marked == known.marked_s.is_some()
@@ -261,15 +273,9 @@ impl Listing {
         }
         let mut labels = KnownLabels::default();
         labels.0.extend(listing.blocks.values().map(|block| block.labels.clone()));
-        let reads = stream::iter(unread).map(|unread| read(bucket, unread));
-        let mut reads = reads.buffer_unordered(READS_MAX);
-        while let Some(read) = reads.try_next().await? {
-            // A block may be deleted after it was listed.
-            if let Some(mut block) = read {
-                labels.share(&mut block);
-                listing.blocks.insert(block.ulid, Arc::new(block));
-            }
-        }
+        let read = read_all(bucket, unread, labels, progress).await?;
+        listing.blocks.extend(read.into_iter().map(|block| (block.ulid, block)));
+        progress.lock().clear();
         listing.find_origins(known);
         listing.date_inputs(known);
         Ok(listing)
@@ -346,89 +352,6 @@ pub(super) async fn files_of(
     Ok(files)
 }
 
-/// A block whose meta or mark must be read.
-struct Unread {
-    ulid: Ulid,
-    /// Its files.
-    sizes: BTreeMap<String, u64>,
-    /// What the last list has of it.
-    known: Option<Arc<ListedBlock>>,
-}
-
-/// Reads meta and mark of a block; `None` if the meta is gone. Only a temporary error is returned.
-async fn read(bucket: &Bucket, unread: Unread) -> Result<Option<ListedBlock>, StorageError> {
-    let Unread { ulid, sizes, known } = unread;
-    let store = bucket.store().as_ref();
-    let mut block = match known {
-        Some(known) => (*known).clone(),
-        None => match read_meta(bucket, ulid, &sizes).await? {
-            Some(block) => block,
-            None => return Ok(None),
-        },
-    };
-    let mut mark = None;
-    if sizes.contains_key(DELETION_MARK_FILE) {
-        mark = match deletion_mark(store, ulid).await {
-            Err(error) if is_refused(store, ulid, &error).await => deletion_mark(store, ulid)
-                .await
-                .or_else(|error| if is_refusal(&error) { Ok(None) } else { Err(error) })?,
-            marked => marked?,
-        };
-    }
-    block.marked_s = mark.map(|mark| mark.time_s);
-    block.own_mark = mark.and_then(|mark| mark.reason);
-    block.is_cut_off = mark.is_some_and(|mark| mark.is_cut_off);
-    block.no_downsample = sizes.contains_key(NO_DOWNSAMPLE_FILE);
-    block.no_compact = None;
-    block.is_held = false;
-    for name in
-        [NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE].into_iter().filter(|it| sizes.contains_key(*it))
-    {
-        let (why, is_held) = match author_of(store, ulid, name).await {
-            Err(error) if is_refusal(&error) => (NoCompact::ByOthers, false),
-            found => found?,
-        };
-        block.no_compact = block.no_compact.or((name == NO_COMPACT_FILE).then_some(why));
-        block.is_held |= is_held;
-    }
-    Ok(Some(block))
-}
-
-async fn read_meta(
-    bucket: &Bucket,
-    ulid: Ulid,
-    sizes: &BTreeMap<String, u64>,
-) -> Result<Option<ListedBlock>, StorageError> {
-    let store = bucket.store().as_ref();
-    let mut meta = fetch_meta(store, ulid).await;
-    if let Err(error) = &meta
-        && (is_missing(error) || is_refusal(error))
-    {
-        // This list fails if the credentials are the cause. It also shows whether the block was
-        // deleted: a brief 404 must not hide its samples without a warning.
-        let files = files_of(bucket, ulid).await?;
-        let is_leaving = is_missing(error) && files.contains_key(DELETION_MARK_FILE);
-        if is_leaving || !files.contains_key(META_FILE) {
-            return Ok(None);
-        }
-        meta = fetch_meta(store, ulid).await;
-    }
-    Ok(Some(match meta {
-        Ok(meta) => ListedBlock::of(&meta, sizes),
-        Err(error) if is_missing(&error) || is_refused(store, ulid, &error).await => {
-            ListedBlock::withheld(ulid, &error)
-        }
-        Err(error) if error.is_retryable() => return Err(error),
-        Err(error) => {
-            ListedBlock { ulid, damage: Some(error.to_string()), ..ListedBlock::default() }
-        }
-    }))
-}
-
-fn is_missing(error: &StorageError) -> bool {
-    matches!(error, StorageError::Bucket { source: object_store::Error::NotFound { .. }, .. })
-}
-
 /// All objects of a bucket.
 #[derive(Default)]
 pub(super) struct Objects {
@@ -445,14 +368,26 @@ impl Objects {
         first: Option<Ulid>,
     ) -> Result<Objects, StorageError> {
         let mut found = Objects::default();
-        let mut objects = match first {
-            Some(first) => {
-                bucket.store().list_with_offset(None, &ObjectPath::from(first.to_string()))
-            }
-            None => bucket.store().list(None),
-        };
+        let mut last = first.map(|first| ObjectPath::from(first.to_string()));
+        let mut objects = objects_after(bucket, last.as_ref());
+        let mut is_sorted = true;
+        let mut backoff = Backoff::default();
         let mut count = 0;
-        while let Some(object) = objects.try_next().await.map_err(|error| bucket.explain(error))? {
+        loop {
+            let object = match objects.try_next().await.map_err(|error| bucket.explain(error)) {
+                Ok(Some(object)) => object,
+                Ok(None) => return Ok(found),
+                // Only a sorted list can go on after its last object.
+                Err(error) if is_sorted && count > 0 => {
+                    backoff.wait(error).await?;
+                    objects = objects_after(bucket, last.as_ref());
+                    continue;
+                }
+                Err(error) => return Err(error),
+            };
+            backoff.reset();
+            is_sorted &=
+                last.replace(object.location.clone()).is_none_or(|it| it < object.location);
             count += 1;
             if count > OBJECTS_MAX {
                 let what = "objects in the bucket";
@@ -465,7 +400,16 @@ impl Objects {
                 found.of_clusters.push((object.location, object.last_modified.timestamp()));
             }
         }
-        Ok(found)
+    }
+}
+
+fn objects_after(
+    bucket: &Bucket,
+    offset: Option<&ObjectPath>,
+) -> BoxStream<'static, object_store::Result<ObjectMeta>> {
+    match offset {
+        Some(offset) => bucket.store().list_with_offset(None, offset),
+        None => bucket.store().list(None),
     }
 }
 

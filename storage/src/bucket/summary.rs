@@ -44,6 +44,15 @@ impl BucketIndex {
         self.listing().blocks.get(&ulid).is_some_and(|it| it.node.is_some() && it.sources == [ulid])
     }
 
+    /// Whether jobs change a block only after `granary bucket own`.
+    pub fn is_foreign(&self, ulid: Ulid) -> bool {
+        let listing = self.listing();
+        listing
+            .blocks
+            .get(&ulid)
+            .is_some_and(|it| !it.has_only_samples_of_nodes() && !it.is_imported())
+    }
+
     pub(crate) async fn open_listed(&self, ulid: Ulid) -> Result<Arc<BlockReader>, StorageError> {
         let listed = self.listing().blocks.get(&ulid).cloned();
         let listed = listed.ok_or_else(|| StorageError::Invalid(format!("{ulid} is gone")))?;

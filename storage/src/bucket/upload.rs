@@ -18,6 +18,7 @@ use crate::StorageError;
 use crate::block::format::INDEX_FILE;
 use crate::block::verify::verify_block;
 use crate::block::{BlockMeta, META_BYTES_MAX, META_FILE, read_meta};
+use crate::objstore::FOLDER_OBJECT;
 
 /// Name of the file that marks a block for deletion.
 pub const DELETION_MARK_FILE: &str = "deletion-mark.json";
@@ -294,8 +295,9 @@ pub(super) async fn delete_unmarked(
     let meta = object_path(ulid, META_FILE);
     let mut paths = objects_of(store, ulid).await?;
     paths.retain(|path| *path != meta);
+    let folders = Vec::from_iter(paths.extract_if(.., |it| it.filename() == Some(FOLDER_OBJECT)));
     delete_objects(store, paths).await?;
-    delete_objects(store, vec![meta]).await
+    delete_objects(store, [vec![meta], folders].concat()).await
 }
 
 pub(super) async fn objects_of(
@@ -316,10 +318,16 @@ pub(super) async fn delete_objects(
         Some(META_FILE) => 0,
         Some(JOB_FILE) => 2,
         Some(DELETION_MARK_FILE) => 3,
+        // The deepest folder comes first.
+        Some(FOLDER_OBJECT) => usize::MAX - path.parts().count(),
         _ => 1,
     });
     for path in paths {
-        unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))?;
+        let deleted = unless_gone(store.delete(&path).await);
+        // Some stores only pretend to have an object for a folder.
+        if path.filename() != Some(FOLDER_OBJECT) {
+            deleted.map_err(|error| failed("delete", &path, error))?;
+        }
     }
     Ok(())
 }

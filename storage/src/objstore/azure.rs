@@ -16,6 +16,7 @@ use super::connector::Connector;
 use super::http::{HttpOptions, is_url, parse_retries, retry};
 use super::keys::Section;
 use super::tls::Server;
+use super::tokens::{Lasting, VALID_FOR};
 use super::variables::Variables;
 use super::{Bucket, Secret, invalid};
 use crate::StorageError;
@@ -39,7 +40,7 @@ pub(super) struct AzureOptions {
     login: Login,
     pub(super) creates_container: bool,
     retries: Option<usize>,
-    http: HttpOptions,
+    pub(super) http: HttpOptions,
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -152,14 +153,17 @@ impl AzureOptions {
             credentials: OnceLock::new(),
             has_folders: AtomicBool::new(false),
         });
-        let store = self
+        let builder = self
             .builder(variables)
             .with_account(&self.account)
             .with_container_name(container)
             .with_endpoint(self.url.clone())
             .with_http_connector(Connector::new(url, SharedService(service.clone())))
-            .with_retry(retry(self.retries))
-            .build()
+            .with_retry(retry(self.retries));
+        let store = (builder.clone().build())
+            .and_then(|it| {
+                builder.with_credentials(Lasting::around(it.credentials(), VALID_FOR)).build()
+            })
             .map_err(|error| invalid(format!("the credentials for {name}: {error}")))?;
         service.credentials.get_or_init(|| Arc::downgrade(store.credentials()));
         let url = container_url.parse().map_err(|_| invalid(format!("{name} has no address")))?;

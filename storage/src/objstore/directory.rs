@@ -1,7 +1,8 @@
 //! A directory as the bucket.
 //!
 //! object_store ends a list at the first name that it cannot express. Such a file belongs to no
-//! block, so the lists here skip it.
+//! block, so the lists here skip it. Nor do they enter the folders that a file server keeps beside
+//! the blocks, such as `lost+found` or `#recycle`, which may be huge or unreadable.
 
 use std::fmt;
 use std::fs;
@@ -17,7 +18,9 @@ use object_store::{
     CopyOptions, Error, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta,
     ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, RenameOptions, Result,
 };
+use ulid::Ulid;
 
+use super::prefix::CLUSTERS;
 use crate::StorageError;
 
 /// Folders that one blocking call reads.
@@ -26,6 +29,8 @@ const FOLDERS_AT_ONCE: usize = 256;
 #[derive(Debug)]
 pub(super) struct Directory {
     root: PathBuf,
+    /// The folder with the blocks.
+    prefix: Path,
     files: LocalFileSystem,
 }
 
@@ -36,24 +41,29 @@ struct Walk {
     folders: Vec<Path>,
     /// Only objects after this one are listed.
     offset: Path,
+    /// Of this folder, only blocks and the clusters' own objects are listed.
+    shared: Option<Path>,
     objects: Vec<ObjectMeta>,
 }
 
 impl Directory {
     /// Creates the directory if it is missing.
-    pub(super) fn open(directory: &std::path::Path) -> Result<Directory, StorageError> {
+    pub(super) fn open(
+        directory: &std::path::Path,
+        prefix: Path,
+    ) -> Result<Directory, StorageError> {
         let name = directory.display();
         let root = fs::create_dir_all(directory).and_then(|()| directory.canonicalize());
         let root = root.map_err(StorageError::failed("create the bucket", &name))?;
         let files = LocalFileSystem::new_with_prefix(&root)
             .map_err(|error| StorageError::bucket(format!("open the bucket {name}"), error))?;
         // Thanos takes an empty folder for an unfinished upload.
-        Ok(Directory { root, files: files.with_fsync(true).with_automatic_cleanup(true) })
+        Ok(Directory { root, prefix, files: files.with_fsync(true).with_automatic_cleanup(true) })
     }
 
     fn walk(&self, below: Option<&Path>, offset: Path) -> Walk {
         let folders = vec![below.cloned().unwrap_or_default()];
-        Walk { root: self.root.clone(), folders, offset, objects: Vec::new() }
+        Walk { root: self.root.clone(), folders, offset, shared: None, objects: Vec::new() }
     }
 }
 
@@ -78,8 +88,11 @@ impl Walk {
         for entry in unless_gone(fs::read_dir(path))?.into_iter().flatten() {
             let entry = entry?;
             let name = entry.file_name();
-            // Only root may read `lost+found`.
-            let name = name.to_str().filter(|name| *name != "lost+found");
+            let is_shared = self.shared.as_ref() == Some(folder);
+            let name = name.to_str().filter(|name| match is_shared {
+                true => *name == CLUSTERS || Ulid::from_string(name).is_ok(),
+                false => *name != "lost+found",
+            });
             let Some(part) = name.and_then(|name| PathPart::parse(name).ok()) else { continue };
             let location = folder.clone().join(part);
             let is_wanted = location > self.offset;
@@ -165,7 +178,8 @@ impl ObjectStore for Directory {
         below: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        let batches = stream::try_unfold(self.walk(below, offset.clone()), |walk| async move {
+        let walk = Walk { shared: Some(self.prefix.clone()), ..self.walk(below, offset.clone()) };
+        let batches = stream::try_unfold(walk, |walk| async move {
             if walk.folders.is_empty() {
                 return Ok::<_, Error>(None);
             }

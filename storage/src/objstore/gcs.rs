@@ -13,6 +13,7 @@ use super::http::{HttpOptions, has_parameter, is_url, parse_retries, reason, ret
 use super::keys::Section;
 use super::link::Link;
 use super::tls::Server;
+use super::tokens::{Lasting, VALID_FOR_AT_GOOGLE};
 use super::variables::Variables;
 use super::{Bucket, Secret, invalid, lists, read_named};
 use crate::StorageError;
@@ -61,6 +62,11 @@ impl GcsOptions {
         Ok((bucket, GcsOptions { service_account, retries, http }))
     }
 
+    pub(super) fn key_files(&self, variables: &Variables) -> Vec<String> {
+        let of_key = variables.get(FILE_VARIABLE).map(str::to_owned);
+        self.http.tls.paths().into_iter().chain(of_key).collect()
+    }
+
     pub(super) fn open(&self, bucket: &str, variables: &Variables) -> Result<Bucket, StorageError> {
         let mut builder = GoogleCloudStorageBuilder::new().with_bucket_name(bucket);
         let emulator = variables.get("STORAGE_EMULATOR_HOST");
@@ -88,11 +94,13 @@ impl GcsOptions {
         let parsed = parsed.ok_or_else(|| invalid("STORAGE_EMULATOR_HOST is no host".into()))?;
         let link = self.http.link(Server { url: &url, skips_verify: self.http.skips_verify })?;
         let name = format!("the GCS bucket {bucket:?} at {url}");
-        let store = builder
+        let builder = builder
             .with_base_url(&url)
             .with_http_connector(Connector::new(parsed, Service(link)))
-            .with_retry(retry(self.retries))
-            .build()
+            .with_retry(retry(self.retries));
+        let store = (builder.clone().build())
+            .map(|store| Lasting::around(store.credentials(), VALID_FOR_AT_GOOGLE))
+            .and_then(|credentials| builder.with_credentials(credentials).build())
             .map_err(|error| invalid(format!("the credentials for {name}: {error}")))?;
         let store: Arc<dyn ObjectStore> = Arc::new(store);
         Ok(Bucket { secret_key_name: "service_account", ..Bucket::from_store(store, name) })

@@ -23,11 +23,15 @@ const TEXT_BYTES_MAX: usize = 64 << 20;
 /// Most characters of a refusal that an error shows.
 const REASON_CHARS_MAX: usize = 300;
 
+/// The key that lets a store take longer to join the parts of an upload.
+const COMPLETION: &str = "response_header_timeout";
+const COMPLETION_MAX: Duration = Duration::from_secs(86_400);
+
 /// The keys of `http_config`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct HttpOptions {
     pub(super) skips_verify: bool,
-    tls: TlsFiles,
+    pub(super) tls: TlsFiles,
     pub(super) limits: TimeLimits,
 }
 
@@ -40,7 +44,6 @@ impl HttpOptions {
     ) -> Result<HttpOptions, StorageError> {
         let no_effect = [
             "idle_conn_timeout",
-            "response_header_timeout",
             "tls_handshake_timeout",
             "expect_continue_timeout",
             "max_idle_conns",
@@ -49,11 +52,17 @@ impl HttpOptions {
             "disable_compression",
         ];
         no_effect.iter().for_each(|key| keys.ignore(key, warnings));
+        let mut limits = TimeLimits::default();
+        match keys.text(COMPLETION).ok().and_then(|text| duration_of(&text)) {
+            Some(limit) => limits.completion = limit.max(limits.completion),
+            // Earlier releases ignored the key.
+            None => warnings.push(format!("the objstore key {COMPLETION} is no time such as 5m")),
+        }
         let mut tls = keys.section("tls_config")?;
         let skips_verify = keys.flag("insecure_skip_verify")? | tls.flag("insecure_skip_verify")?;
         keys.finish()?;
         let tls = TlsFiles::parse(tls, Server { url, skips_verify })?;
-        Ok(HttpOptions { skips_verify, tls, limits: TimeLimits::default() })
+        Ok(HttpOptions { skips_verify, tls, limits })
     }
 
     /// Reads the files of `tls_config`.
@@ -62,6 +71,19 @@ impl HttpOptions {
         let _ = rustls::crypto::ring::default_provider().install_default();
         Link::new(self.tls.client(server)?, self.limits)
     }
+}
+
+/// A time such as `90s` or `1m30s`, up to a day.
+fn duration_of(mut text: &str) -> Option<Duration> {
+    let mut sum = Duration::ZERO;
+    while !["", "0"].contains(&text) {
+        let (number, rest) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
+        let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+        let (unit, ms) = units.into_iter().find(|(unit, _)| rest.starts_with(unit))?;
+        sum = sum.saturating_add(Duration::from_millis(ms).saturating_mul(number.parse().ok()?));
+        text = &rest[unit.len()..];
+    }
+    Some(sum.min(COMPLETION_MAX))
 }
 
 pub(super) fn parse_retries(keys: &mut Section<'_>) -> Result<Option<usize>, StorageError> {
@@ -116,4 +138,21 @@ pub(super) fn reason(body: &str) -> String {
 
 pub(super) fn failure(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> HttpError {
     HttpError::new_boxed(HttpErrorKind::Unknown, error.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_time_is_the_sum_of_its_parts(minutes in 0..999_u64, ms in 0..9_999_u64, junk in ".*") {
+            let sum = Duration::from_millis(minutes * 60_000 + ms);
+            prop_assert_eq!(duration_of(&format!("{minutes}m{ms}ms")), Some(sum));
+            prop_assert_eq!(duration_of(&format!("{minutes}x{junk}")), None);
+            prop_assert!(duration_of(&junk) <= Some(COMPLETION_MAX));
+        }
+    }
 }

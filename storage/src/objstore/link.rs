@@ -11,10 +11,11 @@ use futures::stream::{self, StreamExt};
 use http_body_util::{BodyExt, StreamBody};
 use object_store::client::{HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody};
 use reqwest::header::CONTENT_LENGTH;
-use reqwest::{Body, Client, ClientBuilder, RequestBuilder, Response};
+use reqwest::{Body, Client, ClientBuilder, Method, RequestBuilder, Response};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::http::has_parameter;
 use super::invalid;
 use crate::StorageError;
 use crate::error::with_causes;
@@ -38,6 +39,8 @@ pub(super) struct TimeLimits {
     pub(super) answer: Duration,
     /// Longest pause in the answer to a read. object_store then asks for the rest.
     pub(super) pause: Duration,
+    /// Longest wait while the store joins the parts of an upload, which may copy them.
+    pub(super) completion: Duration,
 }
 
 impl Default for TimeLimits {
@@ -46,6 +49,7 @@ impl Default for TimeLimits {
             repeats: [Duration::from_secs(3), Duration::from_secs(10)],
             answer: Duration::from_secs(30),
             pause: Duration::from_secs(10),
+            completion: Duration::from_secs(120),
         }
     }
 }
@@ -87,9 +91,15 @@ impl Link {
         let (response, pause_max) = if request.method().is_safe() {
             (self.read(request).await?, self.limits.pause)
         } else {
-            (self.write(request).await?, self.limits.answer)
+            (self.write(request).await?, self.wait_for(request))
         };
         Ok(hyper::Response::<Body>::from(response).map(|body| watched(body, pause_max)))
+    }
+
+    fn wait_for(&self, write: &HttpRequest) -> Duration {
+        let joins_parts = write.method() == Method::POST && has_parameter(write, "uploadId")
+            || write.uri().query().is_some_and(|query| query.contains("comp=blocklist"));
+        if joins_parts { self.limits.completion } else { self.limits.answer }
     }
 
     fn head_of(&self, request: &HttpRequest) -> RequestBuilder {
@@ -114,7 +124,7 @@ impl Link {
         let bytes = bytes_of(request).await?;
         let length = bytes.len();
         let draining_s = length.min(BUFFERED_BYTES_MAX) / BYTES_PER_SECOND_MIN;
-        let limit = self.limits.answer + Duration::from_secs(draining_s as u64);
+        let limit = self.wait_for(request) + Duration::from_secs(draining_s as u64);
         let (taken, progress) = watch::channel(());
         let mut head = self.head_of(request);
         if length > 0 {

@@ -2,8 +2,23 @@
 
 use object_store::path::Path;
 use reqwest::Url;
+use ulid::Ulid;
 
 use super::xml;
+
+/// Some tools and stores keep an empty object for a folder, such as `ULID/`. No path can end with a
+/// slash, so the list of one block shows it as a file with this name.
+pub(crate) const FOLDER_OBJECT: &str = "granary-folder-object";
+
+/// Gives folder objects their name, if the page is that of one block.
+pub(super) fn with_folder_objects(page: String, url: &Url) -> String {
+    let prefix = url.query_pairs().find(|(name, _)| name == "prefix").unwrap_or_default().1;
+    let folder = prefix.strip_suffix('/').and_then(|it| it.rsplit('/').next());
+    match folder.is_some_and(|name| Ulid::from_string(name).is_ok()) {
+        true => page.replace("/</Key>", &format!("/{FOLDER_OBJECT}</Key>")),
+        false => page,
+    }
+}
 
 /// A page without the keys for which object_store would fail the whole list, or which it would take
 /// for other keys. No block has such a file.

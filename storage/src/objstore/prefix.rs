@@ -22,7 +22,7 @@ use super::is_denied;
 use crate::block::{BlockMeta, META_BYTES_MAX, META_FILE};
 
 /// Folder in which each cluster has one of its own.
-const CLUSTERS: &str = "granary";
+pub(super) const CLUSTERS: &str = "granary";
 /// Newest blocks that are searched for one that a node wrote.
 const BLOCKS_SEARCHED_MAX: usize = 16;
 
@@ -229,7 +229,7 @@ impl ObjectStore for TwoPrefixes {
     }
 }
 
-fn flat<T: 'static>(
+pub(super) fn flat<T: 'static>(
     later: impl Future<Output = Result<BoxStream<'static, Result<T>>>> + Send + 'static,
 ) -> BoxStream<'static, Result<T>> {
     stream::once(later).try_flatten().boxed()

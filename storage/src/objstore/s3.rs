@@ -2,12 +2,13 @@
 
 mod credentials;
 mod encryption;
+mod metadata;
 mod region;
 mod transport;
 
 use std::sync::Arc;
 
-use object_store::aws::AmazonS3Builder;
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
 use object_store::{ObjectStore, RetryConfig};
 
 use super::http::{HttpOptions, is_url, parse_retries, retry};
@@ -18,8 +19,12 @@ use super::{Secret, invalid, read_file, read_named};
 use crate::StorageError;
 use credentials::Chain;
 use encryption::Encryption;
+use metadata::UserMetadata;
 use region::Region;
 use transport::Transport;
+
+/// AWS is withdrawing path style, and Alibaba refuses it.
+const VIRTUAL_HOSTS: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".aliyuncs.com"];
 
 /// The keys of Thanos' S3 configuration that say where the bucket is, and who asks.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -54,6 +59,7 @@ pub(super) struct S3Options {
     http: HttpOptions,
     omits_md5: bool,
     lists_v1: bool,
+    metadata: UserMetadata,
 }
 
 impl S3Config {
@@ -77,6 +83,7 @@ impl S3Config {
             chain: Chain::parse(&mut keys, &config)?,
             encryption: Encryption::parse(keys.section("sse_config")?, warnings)?,
             http: HttpOptions::parse(keys.section("http_config")?, &config.url(), warnings)?,
+            metadata: UserMetadata::parse(&mut keys, warnings),
             omits_md5: !keys.flag_or("send_content_md5", true)?,
             lists_v1: match keys.text("list_objects_version")?.as_str() {
                 "" | "v2" => false,
@@ -90,20 +97,20 @@ impl S3Config {
                          store accepts that version";
             return Err(keys.fault("signature_version2", fault));
         }
-        let no_effect =
-            ["part_size", "disable_multipart", "put_user_metadata", "disable_dualstack", "trace"];
+        let no_effect = ["part_size", "disable_multipart", "disable_dualstack", "trace"];
         no_effect.iter().for_each(|key| keys.ignore(key, warnings));
         keys.finish()?;
         config.check()?;
         Ok((config, options))
     }
 
-    /// Path style works everywhere, but AWS is withdrawing it: AWS hosts are virtual-hosted. Their
-    /// certificate covers only one more label, so it does not fit a name with dots.
+    /// A certificate covers only one more label, so it does not fit a name with dots.
     fn parse_lookup(&self, keys: &mut Section<'_>) -> Result<bool, StorageError> {
         let fits_host = self.insecure || !self.bucket.contains('.');
         match keys.text("bucket_lookup_type")?.as_str() {
-            "" | "auto" => Ok(self.endpoint.ends_with(".amazonaws.com") && fits_host),
+            "" | "auto" => {
+                Ok(VIRTUAL_HOSTS.iter().any(|it| self.endpoint.ends_with(it)) && fits_host)
+            }
             "path" => Ok(false),
             "virtual-hosted" => Ok(true),
             _ => Err(keys.fault("bucket_lookup_type", "is none of auto, path and virtual-hosted")),
@@ -170,13 +177,23 @@ impl S3Config {
             kms_context: options.encryption.kms_context(),
             sends_md5: !options.omits_md5,
             lists_v1: options.lists_v1,
+            metadata: options.metadata.clone(),
         };
         let builder =
             if self.access_key.is_empty() { variables.builder() } else { AmazonS3Builder::new() };
+        let endpoint = if self.virtual_hosted { self.bucket_url() } else { self.url() };
+        let other = builder.get_config_value(&AmazonS3ConfigKey::S3Endpoint);
+        if other.is_some_and(|other| other.trim_end_matches('/') != endpoint) {
+            tracing::warn!(
+                endpoint,
+                "AWS_ENDPOINT_URL_S3 is ignored. Releases up to 0.6 stored the blocks there: if so, \
+                 make it the endpoint of the objstore configuration"
+            );
+        }
         let store = options
             .encryption
             .add_to(builder)?
-            .with_endpoint(if self.virtual_hosted { self.bucket_url() } else { self.url() })
+            .with_config(AmazonS3ConfigKey::S3Endpoint, endpoint)
             .with_region(transport.region.name())
             .with_bucket_name(&self.bucket)
             .with_virtual_hosted_style_request(self.virtual_hosted)
@@ -187,6 +204,12 @@ impl S3Config {
             .build()
             .map_err(|e| StorageError::bucket(format!("open {}", self.name()), e))?;
         Ok(Arc::new(store))
+    }
+
+    pub(super) fn key_files(&self, options: &S3Options, variables: &Variables) -> Vec<String> {
+        let profiles = variables.profile_files().into_iter().flatten();
+        let profiles = profiles.filter(|_| self.access_key.is_empty());
+        options.http.tls.paths().into_iter().chain(profiles).collect()
     }
 
     fn retry(&self) -> RetryConfig {

@@ -48,6 +48,11 @@ pub(super) struct TlsFiles {
 }
 
 impl TlsFiles {
+    pub(super) fn paths(&self) -> Vec<String> {
+        let all = [&self.ca_file, &self.cert_file, &self.key_file];
+        all.into_iter().filter(|path| !path.is_empty()).cloned().collect()
+    }
+
     pub(super) fn parse(
         mut keys: Section<'_>,
         server: Server<'_>,

@@ -6,7 +6,7 @@ const PREFIXES: [&str; 6] =
     ["AWS_", "AZURE_", "GOOGLE_", "HOME", "IDENTITY_ENDPOINT", "STORAGE_EMULATOR_HOST"];
 
 /// Empty ones count as missing.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Variables(BTreeMap<String, String>);
 
 impl Variables {

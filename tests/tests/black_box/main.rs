@@ -7,6 +7,7 @@ mod accidents;
 mod alone;
 mod bad_input;
 mod blocks;
+mod bucket_check;
 mod canceled_queries;
 mod changes;
 mod compaction;

@@ -58,6 +58,7 @@ ignores all of them on a machine that lacks the zone label.
 {{- $prefix := include "granary.routePrefix" $root -}}
 {{- $ruleFlags := include "granary.ruleFlags" $root | fromJsonArray -}}
 {{- $alertmanagers := include "granary.alertmanagersSecret" $root -}}
+{{- $hasBucketFile := not (or $root.Values.bucket.none (contains `"GRANARY_OBJSTORE_CONFIG"` (toJson $set.extraEnv))) -}}
 {{- $ownLabels := include "granary.ownLabels" . -}}
 {{- $headless := include "granary.headlessService" . -}}
 {{- $resources := include "granary.resources" . | fromYaml -}}
@@ -66,7 +67,7 @@ metadata:
     {{- $ownLabels | nindent 4 }}
     {{- with $set.podLabels }}{{ toYaml . | nindent 4 }}{{ end }}
   {{- $annotations := deepCopy ($set.podAnnotations | default dict) }}
-  {{- /* The nodes read the bucket's settings only when they start. */}}
+  {{- /* Nodes move to another bucket only when they start. */}}
   {{- with $root.Values.bucket.config }}
     {{- $_ := set $annotations "granary/bucket-checksum" (toJson . | sha256sum) }}
   {{- end }}
@@ -162,6 +163,10 @@ spec:
         {{- with $root.Values.web.externalPrefix }}
         - {name: GRANARY_WEB_EXTERNAL_PREFIX, value: {{ quote . }}}
         {{- end }}
+        {{- if $hasBucketFile }}
+        # Unlike a variable, a file gives running nodes new keys.
+        - {name: GRANARY_OBJSTORE_CONFIG_FILE, value: /etc/granary-objstore/bucket.yml}
+        {{- else }}
         {{- if $root.Values.bucket.none }}
         # Without this Secret there is no bucket: blocks stay on the volumes.
         {{- end }}
@@ -171,6 +176,7 @@ spec:
               name: {{ include "granary.bucketSecret" $root | quote }}
               key: {{ quote $root.Values.bucket.key }}
               optional: {{ $root.Values.bucket.none }}
+        {{- end }}
         {{- $cacheVariable := "GRANARY_STORE_DISK_CACHE_BYTES" }}
         {{- if not (or $set.persistence.enabled (contains (quote $cacheVariable) (toJson $set.extraEnv))) }}
         {{- $storageMib := div (include "granary.ephemeralStorage" $resources | int64) 1048576 }}
@@ -222,6 +228,9 @@ spec:
         - {name: data, mountPath: /var/lib/granary}
         - {name: cluster, mountPath: /etc/granary, readOnly: true}
         - {name: config, mountPath: /etc/granary-config, readOnly: true}
+        {{- if $hasBucketFile }}
+        - {name: granary-objstore, mountPath: /etc/granary-objstore, readOnly: true}
+        {{- end }}
         {{- if $alertmanagers }}
         - {name: alertmanagers, mountPath: /etc/granary-alertmanagers, readOnly: true}
         {{- end }}
@@ -231,6 +240,12 @@ spec:
       secret: {secretName: {{ include "granary.credentialsSecret" $root | quote }}}
     - name: config
       configMap: {name: {{ $name }}-config}
+    {{- if $hasBucketFile }}
+    - name: granary-objstore
+      secret:
+        secretName: {{ include "granary.bucketSecret" $root | quote }}
+        items: [{key: {{ quote $root.Values.bucket.key }}, path: bucket.yml}]
+    {{- end }}
     {{- with $alertmanagers }}
     - name: alertmanagers
       secret: {secretName: {{ quote . }}}

@@ -1,5 +1,6 @@
 //! Opens the bucket of a node's configuration.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use storage::objstore::{Bucket, ObjstoreConfig};
@@ -27,6 +28,15 @@ impl OpenBucket {
 /// Opens the bucket of the configuration, if there is one. Sends no request yet, so a node starts
 /// while its bucket is down.
 pub fn open_bucket(config: &NodeConfig, env: &Env) -> Result<Option<OpenBucket>, NodeError> {
+    open_bucket_from(config, Path::new(""), env)
+}
+
+/// The same if the configuration was read from a file, unless its path is empty.
+pub(crate) fn open_bucket_from(
+    config: &NodeConfig,
+    file: &Path,
+    env: &Env,
+) -> Result<Option<OpenBucket>, NodeError> {
     let of_process =
         env.bucket.clone().map(|store| Bucket::from_store(store, "the bucket of this process"));
     let BucketConfig::Objstore(yaml) = &config.bucket else {
@@ -41,7 +51,11 @@ pub fn open_bucket(config: &NodeConfig, env: &Env) -> Result<Option<OpenBucket>,
         tracing::warn!(warning, "--objstore.config");
     }
     let is_private = parsed.is_directory() && !config.store.shared_directory;
-    let bucket = of_process.map_or_else(|| parsed.open(), Ok)?;
+    let bucket = match of_process {
+        Some(bucket) => bucket,
+        None if file.as_os_str().is_empty() => parsed.open()?,
+        None => parsed.open_watching(file)?,
+    };
     Ok(Some(OpenBucket { bucket, is_private }))
 }
 

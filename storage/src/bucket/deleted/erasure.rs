@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::stream::{self, StreamExt, TryStreamExt};
+use object_store::path::Path as ObjectPath;
 use object_store::{ObjectStore, ObjectStoreExt};
 use proto::TenantName;
 use ulid::Ulid;
@@ -17,6 +18,7 @@ use crate::bucket::listing::Listing;
 use crate::bucket::marks::{TENANT_DELETED, fetch, mark_with_tenant};
 use crate::bucket::upload::{DELETION_MARK_FILE, delete_objects, delete_unmarked, objects_of, put};
 use crate::bucket::{failed, object_path, unless_gone};
+use crate::objstore::FOLDER_OBJECT;
 
 /// The note in the folder of a block that a compaction job is still writing.
 pub(in crate::bucket) const JOB_FILE: &str = "granary-job.json";
@@ -97,7 +99,8 @@ pub(in crate::bucket) async fn delete_job_note(
     has_meta: bool,
 ) -> Result<(), StorageError> {
     let path = object_path(ulid, JOB_FILE);
-    if !has_meta && objects_of(store, ulid).await?.iter().any(|other| *other != path) {
+    let is_other_file = |it: &ObjectPath| *it != path && it.filename() != Some(FOLDER_OBJECT);
+    if !has_meta && objects_of(store, ulid).await?.iter().any(is_other_file) {
         return Ok(());
     }
     unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))

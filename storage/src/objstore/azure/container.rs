@@ -165,7 +165,10 @@ impl ObjectStore for Container {
         below: Option<&Path>,
         offset: &Path,
     ) -> BoxStream<'static, Result<ObjectMeta>> {
-        self.store.list_with_offset(below, offset)
+        let objects = self.store.list_with_offset(below, offset);
+        // Azurite ignores the offset.
+        let offset = offset.clone();
+        objects.try_filter(move |object| std::future::ready(object.location > offset)).boxed()
     }
 
     async fn list_with_delimiter(&self, below: Option<&Path>) -> Result<ListResult> {

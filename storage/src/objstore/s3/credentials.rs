@@ -12,6 +12,7 @@ use super::{S3Config, is_url, read_file};
 use crate::StorageError;
 use crate::objstore::invalid;
 use crate::objstore::keys::Section;
+use crate::objstore::tokens::{Lasting, VALID_FOR};
 use crate::objstore::variables::Variables;
 
 impl Variables {
@@ -28,6 +29,14 @@ impl Variables {
                 Err(_) => builder,
             },
         )
+    }
+
+    /// The files with settings and with credentials.
+    pub(super) fn profile_files(&self) -> [Option<String>; 2] {
+        [
+            self.file("AWS_CONFIG_FILE", "config"),
+            self.file("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
+        ]
     }
 
     /// The path that a variable names, or else a file in `~/.aws`.
@@ -114,12 +123,13 @@ impl Chain {
             return Ok(profile);
         }
         let name = chosen.unwrap_or("default");
+        let [of_settings, of_credentials] = variables.profile_files();
         if self.is_like_sdk {
             let section =
                 if name == "default" { name.to_owned() } else { format!("profile {name}") };
-            profile.read(variables.file("AWS_CONFIG_FILE", "config"), &section);
+            profile.read(of_settings, &section);
         }
-        profile.read(variables.file("AWS_SHARED_CREDENTIALS_FILE", "credentials"), name);
+        profile.read(of_credentials, name);
         if self.is_like_sdk {
             profile.check_supported()?;
             if chosen.is_some() && profile.0.is_empty() {
@@ -153,6 +163,11 @@ impl Chain {
                 .with_config(AmazonS3ConfigKey::RoleArn, role)
                 .with_config(AmazonS3ConfigKey::WebIdentityTokenFile, file);
         }
+        if let Some(endpoint) = sts_of_china(region)
+            && builder.get_config_value(&AmazonS3ConfigKey::StsEndpoint).is_none()
+        {
+            builder = builder.with_config(AmazonS3ConfigKey::StsEndpoint, endpoint);
+        }
         if !self.sts_endpoint.is_empty() {
             // Thanos asks this address for the role of the machine, too.
             builder = builder
@@ -168,8 +183,13 @@ impl Chain {
             .with_retry(s3.retry())
             .build()
             .map_err(|error| StorageError::bucket("look for credentials", error))?;
-        Ok(Arc::new(Role(store.credentials().clone())))
+        Ok(Arc::new(Role(Lasting::around(store.credentials(), VALID_FOR))))
     }
+}
+
+/// object_store knows only the domain of the other regions.
+pub(super) fn sts_of_china(region: &str) -> Option<String> {
+    region.starts_with("cn-").then(|| format!("https://sts.{region}.amazonaws.com.cn"))
 }
 
 /// The first pair of keys.
@@ -216,14 +236,8 @@ impl HttpConnector for AnyScheme {
 }
 
 /// The last source. Its error says that the others had nothing.
+#[derive(Debug)]
 struct Role(AwsCredentialProvider);
-
-/// The provider's own `Debug` would show what it has cached.
-impl std::fmt::Debug for Role {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Role")
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 #[error(

@@ -1,5 +1,6 @@
 //! What goes over the wire to an S3 store, and what becomes of its answers.
 
+mod neighbours;
 mod store;
 
 use std::time::Duration;
@@ -293,7 +294,8 @@ async fn a_read_outlasts_a_store_that_throttles_it_five_times() {
 fn impatient(store: &Store, answer: Duration) -> Bucket {
     let mut config = config_of(store, KEYS);
     let repeats = [Duration::from_millis(100), Duration::from_millis(300)];
-    config.s3.http.limits = TimeLimits { repeats, answer, pause: Duration::from_secs(1) };
+    config.s3.http.limits =
+        TimeLimits { repeats, answer, pause: Duration::from_secs(1), ..config.s3.http.limits };
     config.open().unwrap()
 }
 

@@ -16,6 +16,7 @@ use object_store::{ClientOptions, HeaderValue};
 use reqwest::header::AUTHORIZATION;
 use reqwest::{Method, Url};
 
+use super::metadata::UserMetadata;
 use super::region::{self, Region};
 use crate::objstore::http::{failure, has_parameter, reason, text_of};
 use crate::objstore::link::{Link, bytes_of};
@@ -34,6 +35,7 @@ pub(super) struct Transport {
     /// A bucket with Object Lock refuses uploads without a checksum. Every store knows this one.
     pub(super) sends_md5: bool,
     pub(super) lists_v1: bool,
+    pub(super) metadata: UserMetadata,
 }
 
 impl HttpConnector for Transport {
@@ -50,6 +52,12 @@ impl HttpService for Transport {
             let url = lists::request_v1(request.uri().to_string().parse().map_err(failure)?);
             *request.uri_mut() = url.as_str().parse().map_err(failure)?;
         }
+        if request.method() == Method::DELETE
+            && let Some(folder) = request.uri().to_string().strip_suffix(lists::FOLDER_OBJECT)
+        {
+            *request.uri_mut() = folder.parse().map_err(failure)?;
+        }
+        self.metadata.add_to(&mut request);
         self.add_headers(&mut request).await?;
         if has_parameter(&request, "uploads")
             && let Err(error) = self.abort_earlier_uploads(&request).await
@@ -67,7 +75,8 @@ impl HttpService for Transport {
             let page = lists::with_token(text, self.lists_v1).ok_or_else(|| {
                 failure("the store does not say how its list goes on; set list_objects_version: v1")
             })?;
-            lists::without_odd_keys(&page)
+            let url = request.uri().to_string().parse().map_err(failure)?;
+            lists::without_odd_keys(&lists::with_folder_objects(page, &url))
         } else {
             reason(&text)
         };

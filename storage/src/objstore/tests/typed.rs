@@ -135,16 +135,19 @@ async fn odd_names_in_a_directory_are_skipped() {
     let folder = tempfile::tempdir().unwrap();
     let names: [&[u8]; 7] = [b"a/1", b"b/1", b"b/2", b"b/2#1", b"b/\t", b"c\n/1", b"\xff"];
     for name in names {
-        let path = folder.path().join(std::ffi::OsStr::from_bytes(name));
+        let path = folder.path().join("granary").join(std::ffi::OsStr::from_bytes(name));
         std::fs::create_dir_all(path.parent().unwrap()).unwrap();
         std::fs::write(path, "x").unwrap();
     }
+    // Nothing else of the bucket's folder is listed.
+    std::fs::create_dir(folder.path().join("other")).unwrap();
+    std::fs::write(folder.path().join("other/1"), "x").unwrap();
     let bucket = below(folder.path(), "");
     for (offset, expected) in
         [("", &["a/1", "b/1", "b/2"][..]), ("b", &["b/1", "b/2"]), ("b/1", &["b/2"])]
     {
-        let listed = bucket.store().list_with_offset(None, &offset.into());
-        let names = listed.map_ok(|object| object.location.to_string());
+        let listed = bucket.store().list_with_offset(None, &format!("granary/{offset}").into());
+        let names = listed.map_ok(|object| object.location.as_ref().replace("granary/", ""));
         let mut names: Vec<String> = names.try_collect().await.unwrap();
         names.sort();
         assert_eq!(names, expected);
