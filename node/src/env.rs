@@ -38,7 +38,7 @@ mod trust;
 
 pub use crate::threads::{Threads, run_blocking};
 pub use alertmanager::{Alertmanager, Alertmanagers, PostError};
-pub(crate) use allocator::watch_memory;
+pub(crate) use allocator::{resident_bytes, watch_memory};
 pub use clients::{ClientTls, Clients};
 pub use connection::{Connection, GrpcListener, Incoming, Origin, Socket};
 pub use kubernetes::{Kubernetes, KubernetesBody};

@@ -5,6 +5,7 @@ pub mod client;
 pub(crate) mod links;
 pub mod replicas;
 pub(crate) mod reports;
+mod resources;
 #[allow(clippy::all)]
 mod rpc;
 pub mod service;

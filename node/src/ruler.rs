@@ -58,6 +58,9 @@ mod switches;
 mod takeover;
 mod waits;
 
+/// The metrics that each group writes beside the results of its rules.
+pub(crate) const OF_GROUPS: [&str; 2] = [definition::FINISHED, definition::WAITING];
+
 /// How long a node that stops tries to tell the cluster.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
 

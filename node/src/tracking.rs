@@ -87,10 +87,18 @@ pub(crate) struct Filter {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Question {
     Active(Filter),
-    Top { filter: Filter, age: Duration },
-    Cancel { id: String, user: String },
+    Top {
+        filter: Filter,
+        age: Duration,
+    },
+    Cancel {
+        id: String,
+        user: String,
+    },
     Reads,
     ReadsByTenant,
+    /// `peer/resources.rs` responds to it.
+    Resources,
 }
 
 /// A node's response to a [`Question`].
@@ -103,6 +111,16 @@ pub(crate) struct Report {
     pub top: Vec<TopQuery>,
     pub reads: ReadsReport,
     pub tenant_reads: TenantReads,
+    pub resources: Option<Resources>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Resources {
+    pub memory_bytes: u64,
+    pub memory_limit_bytes: Option<u64>,
+    /// Of blocks, journal and head.
+    pub disk_bytes: u64,
+    pub disk_free_bytes: Option<u64>,
 }
 
 /// What the node's configuration decides.
@@ -196,6 +214,10 @@ impl Tracker {
         self.settings.get_or_init(Settings::default)
     }
 
+    pub(crate) fn started_ms(&self) -> i64 {
+        self.settings().started_ms
+    }
+
     /// Responds to a question of somebody who may see these tenants.
     pub(crate) fn report(&self, scope: &TenantScope, question: &Question) -> Report {
         let mut report = Report::default();
@@ -216,6 +238,7 @@ impl Tracker {
                 report.tenant_reads = self.reads.by_tenant(scope, self.settings().started_ms);
             }
             Question::Reads => report.reads = self.reads.report(scope, self.settings().started_ms),
+            Question::Resources => {}
         }
         report
     }

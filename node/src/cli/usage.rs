@@ -8,7 +8,7 @@ use proto::labels::METRIC_NAME;
 use super::admin::{ApiResponse, Question};
 use super::command::{example, node_arguments, output};
 use super::grid::{Grid, printable};
-use super::times::{self, seconds, time_or_age_ms};
+use super::times::{self, seconds, time_ms};
 use super::{CliError, notation, print};
 use crate::backfill::date;
 use crate::http::query_api::usage::preview::Preview;
@@ -29,7 +29,7 @@ pub(super) fn command() -> Command {
             .require_equals(true),
         flag("sort", "ORDER", "Order of rows").value_parser(["bytes", "series", "read", "name"]),
         flag("limit", "ROWS", "Most rows [default: 20 in a table, otherwise 100000]"),
-        times::argument("start", "Only samples from this time: RFC 3339, Unix seconds or -30d"),
+        times::argument("start", "Only samples from this time"),
         times::argument("end", "Only samples before this time"),
         flag("keep", "PERIOD", "Preview a retention for the selector").requires("SELECTOR"),
         Arg::new("drop")
@@ -69,7 +69,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
         }
     }
     for name in ["start", "end"] {
-        if let Some(time_ms) = time_or_age_ms(arguments, name, now_ms)? {
+        if let Some(time_ms) = time_ms(arguments, name, now_ms)? {
             question = question.with(name, &seconds(time_ms));
         }
     }
@@ -90,11 +90,31 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     if report.rows.len() < report.rows_matched {
         eprintln!("note: {} of {} rows; see --limit", report.rows.len(), report.rows_matched);
     }
+    if let Some(since) = unused_since(report).filter(|_| arguments.contains_id("unused")) {
+        eprintln!("note: these metrics are unused since {since}");
+    }
+    if arguments.contains_id("start") {
+        eprintln!(
+            "note: the bytes are those that are still stored of these times. For the samples and \
+             series of a past month, load the recording rules in deploy/alerts/usage.yaml"
+        );
+    }
     if arguments.contains_id("end") {
         eprintln!("note: --end applies to blocks; active series and memory are those of today");
     }
     response.warnings.iter().for_each(|text| eprintln!("warning: {}", printable(text)));
     Ok(())
+}
+
+/// A node of 0.6 reports only since when reads are known.
+fn unused_since(report: &UsageReport) -> Option<String> {
+    let since_ms = report.unused_since_ms.or(report.reads_since_ms)?;
+    let (count, unit) = match (report.time_ms - since_ms).max(0) / 60_000 {
+        minutes @ ..120 => (minutes, "minutes"),
+        minutes @ ..2_880 => (minutes / 60, "hours"),
+        minutes => (minutes / 1_440, "days"),
+    };
+    Some(format!("{} ({count} {unit})", date(since_ms)))
 }
 
 fn size(bytes: u64) -> String {
@@ -144,8 +164,10 @@ fn summary(report: &UsageReport) -> String {
     let place = if report.source == "bucket" { "in the bucket" } else { "on disks, with copies" };
     let stored = size(totals.bytes);
     let mut text = format!("\n{} active series, and {stored} {place}.\n", totals.active_series);
+    let since = unused_since(report).unwrap_or_default();
+    let unused = format!("of that is in unused metrics, which nothing has read since {since}");
     for (bytes, what) in [
-        (totals.unused_bytes.unwrap_or(0), "of that is in unused metrics"),
+        (totals.unused_bytes.unwrap_or(0), unused.as_str()),
         (totals.uncompacted_bytes, "of that is not compacted yet, and includes copies"),
         (totals.marked_bytes, "more is in blocks that are marked for deletion"),
         (totals.deleted_bytes, "more is in deleted series that are not erased yet"),
@@ -159,7 +181,7 @@ fn summary(report: &UsageReport) -> String {
         format!("Reads are known since {since}. A read counts for the metrics that it names or returns, \
                  unless it selects everything.\n")
     }));
-    text.extend(report.preview.as_ref().map(|preview| preview_text(preview, totals)));
+    text.extend(report.preview.as_ref().map(|preview| preview_text(preview, totals, &since)));
     text
 }
 
@@ -176,7 +198,7 @@ fn caveat(totals: &Totals) -> &'static str {
     }
 }
 
-fn preview_text(preview: &Preview, totals: &Totals) -> String {
+fn preview_text(preview: &Preview, totals: &Totals, since: &str) -> String {
     let Preview { readers, lines, .. } = preview;
     let saved = size(preview.saved_bytes.or(preview.saved_bytes_per_day).unwrap_or(0));
     let mut text = match preview.cutoff_ms.map(date) {
@@ -187,9 +209,10 @@ fn preview_text(preview: &Preview, totals: &Totals) -> String {
         None => format!("\nA drop rule saves {saved} a day, judging by the newest blocks.\n"),
     };
     text.extend(preview.saved_bytes_per_day.map(|_| caveat(totals)));
+    text.extend(preview.notes.iter().map(|note| printable(note) + "\n"));
     text += &match readers.last_query_ms.map(date) {
         Some(time) => format!("A query last read these metrics at {time}.\n"),
-        None => "No query is known to have read these metrics.\n".to_owned(),
+        None => format!("No query is known to have read these metrics since {since}.\n"),
     };
     let mut rules = Vec::from_iter(readers.rules.iter().map(|rule| printable(rule)));
     rules.extend(readers.more_rules.then(|| "and others".to_owned()));

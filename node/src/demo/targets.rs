@@ -61,12 +61,15 @@ pub(super) struct Target {
     job: &'static str,
     instance: String,
     phase: f64,
+    /// The server of an HA pair that has scraped it, or "".
+    replica: &'static str,
 }
 
 impl Target {
     fn labels(&self, metric: &str, more: (&str, &str)) -> Option<Labels> {
         let pairs = [(METRIC_NAME, metric), ("job", self.job), ("instance", &self.instance), more];
-        Labels::from_pairs(pairs.into_iter().filter(|(_, value)| !value.is_empty())).ok()
+        let pairs = pairs.into_iter().chain([("prometheus_replica", self.replica)]);
+        Labels::from_pairs(pairs.filter(|(_, value)| !value.is_empty())).ok()
     }
 
     /// The request for scrapes at these times.
@@ -132,21 +135,24 @@ fn history_times(now_ms: i64) -> Vec<i64> {
 }
 
 /// The targets that run: `options.targets` of tenant `cluster` without the stopped one, and one of
-/// each hard tenant.
+/// each hard tenant. The last of those writes through an HA pair.
 pub(super) fn targets(options: &DemoOptions) -> Vec<Target> {
     let cluster =
         (1..=options.targets).filter(|number| options.stop_target != Some(*number)).map(|number| {
             let (job, port) = JOBS[(number as usize - 1) % JOBS.len()];
             let instance = format!("10.0.{}.{}:{port}", number / 250, number % 250 + 1);
-            Target { tenant: None, job, instance, phase: f64::from(number) }
+            Target { tenant: None, job, instance, phase: f64::from(number), replica: "" }
         });
-    let hard = HARD_TENANTS.iter().zip([0.5, 2.5]).filter_map(|(tenant, phase)| {
+    let [single, paired] = HARD_TENANTS;
+    let senders = [(single, 0.5, ""), (paired, 2.5, "prometheus-0"), (paired, 2.5, "prometheus-1")];
+    let hard = senders.into_iter().filter_map(|(tenant, phase, replica)| {
         let instance = format!("prometheus-tenant-{tenant}:9090");
         Some(Target {
             tenant: Some(TenantName::new(tenant).ok()?),
             job: "prometheus",
             instance,
             phase,
+            replica,
         })
     });
     cluster.chain(hard).collect()

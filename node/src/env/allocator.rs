@@ -47,15 +47,16 @@ fn watch(limit_bytes: u64) -> Option<()> {
     let statm = File::open("/proc/self/statm").ok()?;
     let usual_ms = setting::<isize>(c"arenas.dirty_decay_ms")?;
     loop {
-        while let Some(room_bytes) = tight_bytes.checked_sub(resident_bytes(&statm)?) {
+        while let Some(room_bytes) = tight_bytes.checked_sub(resident_bytes_in(&statm)?) {
             let pause = Duration::from_millis(room_bytes / GROWTH_BYTES_MAX);
             std::thread::sleep(pause.clamp(PAUSE_MIN, PAUSE_MAX));
         }
         keep_freed_pages(0);
         // If it was only freed memory, the node goes on at full speed.
-        while resident_bytes(&statm)? > tight_bytes {
+        while resident_bytes_in(&statm)? > tight_bytes {
             for _ in 0..TIGHT_MIN.as_millis() / PAUSE_MIN.as_millis() {
-                if quiet_for.is_zero() && warn_if_critical(resident_bytes(&statm)?, limit_bytes) {
+                if quiet_for.is_zero() && warn_if_critical(resident_bytes_in(&statm)?, limit_bytes)
+                {
                     quiet_for = WARNING_PAUSE;
                 }
                 std::thread::sleep(PAUSE_MIN);
@@ -79,8 +80,12 @@ fn warn_if_critical(resident_bytes: u64, limit_bytes: u64) -> bool {
     is_critical
 }
 
+pub(crate) fn resident_bytes() -> Option<u64> {
+    resident_bytes_in(&File::open("/proc/self/statm").ok()?)
+}
+
 /// The second number of `statm` is the count of resident pages.
-fn resident_bytes(statm: &File) -> Option<u64> {
+fn resident_bytes_in(statm: &File) -> Option<u64> {
     let mut buffer = [0; 256];
     let length = statm.read_at(&mut buffer, 0).ok()?;
     let pages: u64 = str::from_utf8(&buffer[..length]).ok()?.split(' ').nth(1)?.parse().ok()?;

@@ -175,6 +175,11 @@ async fn unroute_tenant(
 
 async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
     let snapshots = snapshot::list(&request).await;
+    let has_resources = request.query_string().split('&').any(|it| it == "resources=true");
+    let resources = match request.app_data::<web::Data<OverviewEdge>>() {
+        Some(overview) if has_resources => Some(overview.reporter.gather_resources().await),
+        _ => None,
+    };
     let state = edge.cluster.state();
     let lease = edge.cluster.lease();
     let view = ClusterView::of(&edge.cluster);
@@ -185,11 +190,15 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
         .members
         .iter()
         .map(|(id, member)| {
-            json!({
+            let mut shown = json!({
                 "id": id.to_string(), "name": member.name, "address": member.address,
                 "hashring": member.hashring, "state": member.state.as_str(),
                 "live": view.live.contains(id), "files": files.of(*id),
-            })
+            });
+            if let Some(resources) = &resources {
+                shown["resources"] = json!(resources.get(id));
+            }
+            shown
         })
         .collect();
     let rings = state.hashrings.values().filter(|ring| state.has_tenants(ring));

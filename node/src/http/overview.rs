@@ -34,7 +34,7 @@ const ANSWERS_MAX: u64 = 4;
 
 /// The parts of the node that these routes need.
 pub(crate) struct OverviewEdge {
-    reporter: Arc<Reporter>,
+    pub(super) reporter: Arc<Reporter>,
     blocks: Arc<Blocks>,
     limits: Arc<Limits>,
     clock: Arc<dyn WallClock>,

@@ -114,7 +114,7 @@ impl Metrics {
     }
 
     /// Sets the bytes of each tenant in each place. The smallest of very many count as others.
-    pub(crate) fn set_stored_bytes(&self, places: [(&'static str, Vec<(TenantName, u64)>); 2]) {
+    pub(crate) fn set_stored_bytes(&self, places: [(&'static str, Vec<(TenantName, u64)>); 3]) {
         let mut all: BTreeMap<(String, &str), i64> = BTreeMap::new();
         for (place, mut tenants) in places {
             tenants.sort_by_key(|(_, bytes)| std::cmp::Reverse(*bytes));

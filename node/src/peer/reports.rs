@@ -128,7 +128,11 @@ impl Reporter {
         question: Question,
     ) -> Option<InspectResponse> {
         let metrics = self.metrics.clone();
-        let report = move || serde_json::to_vec(&metrics.tracker.report(&scope, &question)).ok();
+        let resources = matches!(question, Question::Resources).then(|| self.resources()).flatten();
+        let report = move || {
+            serde_json::to_vec(&Report { resources, ..metrics.tracker.report(&scope, &question) })
+                .ok()
+        };
         Some(InspectResponse { report: self.blocking.run(report).await??.into() })
     }
 

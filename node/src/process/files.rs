@@ -12,6 +12,7 @@ use crate::alertmanagers::Configured;
 use crate::config::Config;
 use crate::env::{Clients, Env, LoadedFiles, PeerTls, Refusals, Reloader};
 use crate::error::NodeError;
+use crate::read::local::shown_labels;
 use crate::read::sources::endpoints::file::EndpointsFile;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
@@ -112,8 +113,7 @@ impl OperatorFiles {
         let limits = limits.deduplicating(&config.query.replica_labels)?;
         let tenant_label = &config.receive.tenant_label;
         let added = [tenant_label.clone(), format!("exported_{tenant_label}")];
-        let limits =
-            limits.showing(config.external_labels.keys().cloned().chain(added).collect())?;
+        let limits = limits.showing(shown_labels(config).into_keys().chain(added).collect())?;
         let files = OperatorFiles {
             tls,
             clients,

@@ -292,6 +292,16 @@ impl Limits {
         Limits { added_labels, ..self }.checked()
     }
 
+    /// What would be wrong with a file that has only these lines.
+    pub(crate) fn check_lines(&self, lines: &str) -> Result<(), String> {
+        self.check_labels(&parse(lines.to_owned())?)
+    }
+
+    /// Whether only queries add a label, so that no rule sees it.
+    pub(crate) fn is_added(&self, label: &str) -> bool {
+        self.added_labels.iter().any(|name| name == label)
+    }
+
     fn checked(self) -> Result<Limits, String> {
         self.check_labels(&self.current.read()).map_err(|why| format!("{}: {why}", self.flag()))?;
         Ok(self)

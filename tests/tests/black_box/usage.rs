@@ -213,6 +213,66 @@ fn a_preview_leaves_out_what_other_rules_keep_or_expire_already() {
 }
 
 #[test]
+fn a_preview_names_what_its_rule_cannot_remove() {
+    let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
+    import_history(cluster.folder(), &METRICS, now_ms());
+    // As if another system had written the older block.
+    let old = blocks(&cluster.bucket()).into_iter().min_by_key(Block::times).unwrap();
+    let ulid = format!("{}0000000000000000", &old.ulid[..10]);
+    let meta = std::fs::read_to_string(old.folder.join("meta.json")).unwrap();
+    let mut meta: Value = serde_json::from_str(&meta.replace(&old.ulid, &ulid)).unwrap();
+    meta["thanos"]["extensions"] = Value::Null;
+    meta["compaction"]["sources"] = json!([ulid]);
+    std::fs::write(old.folder.join("meta.json"), meta.to_string()).unwrap();
+    std::fs::rename(&old.folder, cluster.bucket().join(ulid)).unwrap();
+    let rules = cluster.folder().join("rules.yml");
+    std::fs::write(&rules, "groups: [{name: g, rules: [{record: noisy, expr: x}]}]").unwrap();
+    cluster.nodes[0].flags.push(format!("--rule-file=a={}", rules.display()));
+    start(&mut cluster);
+    let node = &cluster.nodes[0];
+    usage_once(node, &[], |report| report["ranges"].as_array().is_some_and(|it| it.len() == 2));
+    let preview = usage(node, &["--tenant=a", "--keep=7d", "constant"])["preview"].take();
+    assert_eq!(preview["saved_bytes"], 0);
+    assert!(preview["notes"].to_string().contains("bucket own"), "{preview}");
+    let preview = usage(node, &["--tenant=a", "--keep=2d", "constant"])["preview"].take();
+    let newer = usage(node, &["--start=-7d", "constant"])["totals"]["bytes"].take();
+    assert_eq!(preview["saved_bytes"], newer);
+
+    let flags = ["--tenant=a", "--drop", "noisy"];
+    let recorded = usage_once(node, &flags, |it| it["preview"]["saved_bytes_per_day"] == 0);
+    assert!(recorded["preview"]["notes"].to_string().contains("leaves out noisy"), "{recorded}");
+    let [alone, both] = ["constant", "{__name__=~'constant|noisy'}"]
+        .map(|selector| usage(node, &["--tenant=a", "--drop", selector])["preview"].take());
+    assert!(alone["notes"] == json!([]) && alone["saved_bytes_per_day"] != 0, "{alone}");
+    assert!(is_near(
+        &both["saved_bytes_per_day"],
+        alone["saved_bytes_per_day"].as_u64().unwrap(),
+        20
+    ));
+    let said = String::from_utf8(node.ask(&["usage"]).stdout).unwrap();
+    assert!(said.contains("in unused metrics, which nothing has read since 20"), "{said}");
+}
+
+#[test]
+fn a_rule_may_match_any_label_that_queries_do_not_add() {
+    for (flag, is_added) in
+        [("--query.external-labels=false", false), ("--query.external-labels", true)]
+    {
+        let cluster = ClusterPlan::of(1).flag(r#"--label=cluster="central""#).flag(flag).start();
+        let preview = ["usage", "--tenant=a", "--keep=7d", "{cluster='prod'}"];
+        assert_eq!(cluster.nodes[0].ask(&preview).status.success(), !is_added);
+        let limits = cluster.folder().join("limits.yml");
+        let rules = json!([{"selector": "{cluster='prod'}", "period": "7d"}]);
+        let file = json!({"retention": {"tenants": {"a": {"by_selector": rules}}}});
+        std::fs::write(&limits, file.to_string()).unwrap();
+        let mut check = tests::node::granary();
+        check.args(["config", "check", r#"--label=cluster="central""#, flag]);
+        check.arg(format!("--receive.limits-config-file={}", limits.display()));
+        assert_eq!(check.output().unwrap().status.success(), !is_added);
+    }
+}
+
+#[test]
 fn selectors_marks_and_damage_apply_to_blocks() {
     let mut cluster = ClusterPlan::of(1).flag("--compact=off").make();
     import_history(cluster.folder(), &METRICS, now_ms());
@@ -250,6 +310,15 @@ fn selectors_marks_and_damage_apply_to_blocks() {
     let one_block = bytes_in(&cluster.bucket(), i64::MAX) / 4;
     for key in ["bytes", "marked_bytes"] {
         assert!(is_near(&all["data"]["totals"][key], one_block, 1), "{all}");
+    }
+    let headers = &[("Authorization", "Bearer ops")];
+    let path = "/metrics";
+    let request = Request { method: "GET", path, headers, body: &[], framing: Framing::Length };
+    let page = http::send(cluster.nodes[0].at.http, &request).unwrap().body;
+    for place in ["bucket", "marked"] {
+        let series = format!("granary_tenant_stored_bytes{{tenant=\"a\",place=\"{place}\"}} ");
+        let bytes = page.lines().find_map(|line| line.strip_prefix(&series)?.parse::<u64>().ok());
+        assert!(is_near(&json!(bytes), one_block, 1), "{place}: {bytes:?}, not {one_block}");
     }
     let own = get("team", "");
     assert_eq!(column(&own["data"], "block_series"), json!([21]), "{own}");

@@ -24,7 +24,8 @@ fn count_up(targets: &[Target]) -> BTreeMap<String, usize> {
         for (labels, samples) in decode(&body) {
             if labels.metric_name() == "up" {
                 assert_eq!(samples, [(1_700_000_000_000, 1.0)]);
-                up.entry(tenant.to_owned()).or_default().insert(labels);
+                let shown = labels.iter().filter(|(name, _)| *name != "prometheus_replica");
+                up.entry(tenant.to_owned()).or_default().insert(Labels::from_pairs(shown).unwrap());
             }
         }
     }

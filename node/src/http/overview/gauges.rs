@@ -29,13 +29,18 @@ impl OverviewEdge {
         let is_leader = reporter.cluster.status().leader == Some(reporter.cluster.node_id());
         let shipping = self.blocks.shipping().filter(|_| is_leader);
         let timeline = shipping.map(|shipping| shipping.index().timeline(|_| true));
-        let in_bucket = timeline
-            .into_iter()
-            .flatten()
-            .map(|(tenant, blocks)| (tenant, blocks.iter().map(|block| block.span.bytes).sum()));
+        // As in the usage report, a block that is marked for deletion does not count as stored.
+        let [in_bucket, marked] = [false, true].map(|is_marked| {
+            let each = timeline.iter().flatten().map(|(tenant, blocks)| {
+                let own = blocks.iter().filter(|it| (it.state == BlockState::Marked) == is_marked);
+                (tenant.clone(), own.map(|block| block.span.bytes).sum())
+            });
+            each.filter(|(_, bytes)| !is_marked || *bytes > 0).collect()
+        });
         reporter.metrics.set_stored_bytes([
             ("disk", on_disk.into_iter().collect()),
-            ("bucket", in_bucket.collect()),
+            ("bucket", in_bucket),
+            ("marked", marked),
         ]);
         let mut limited = reporter.head.limited_metrics();
         limited.sort_by_key(|metric| Reverse(metric.series));

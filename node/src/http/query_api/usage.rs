@@ -15,8 +15,8 @@ use crate::backfill::date;
 use crate::read::sources::TimeRange;
 use crate::read::sources::usage::{BlockRange, UsageAmount, UsageSums};
 use crate::tracking::Question;
-use preview::{Change, Preview};
-use readers::{Evidence, Readers};
+use preview::{Change, Preview, Savings};
+use readers::{Evidence, Readers, recorded_by};
 
 pub(crate) mod preview;
 mod readers;
@@ -36,6 +36,8 @@ pub(crate) struct UsageReport {
     pub totals: Totals,
     pub ranges: Vec<BlockRange>,
     pub reads_since_ms: Option<i64>,
+    /// An unused metric was not read from this time on.
+    pub unused_since_ms: Option<i64>,
     pub rows_matched: usize,
     pub rows: Vec<Row>,
     pub preview: Option<Preview>,
@@ -141,15 +143,21 @@ impl Row {
     }
 }
 
+/// Sorts the ranges, and adds up equal ones.
+fn joined(mut ranges: Vec<BlockRange>) -> Vec<BlockRange> {
+    ranges.sort_unstable();
+    ranges.dedup_by(|next, kept| {
+        let is_same = BlockRange { bytes: kept.bytes, ..*next } == *kept;
+        kept.bytes += if is_same { next.bytes } else { 0 };
+        is_same
+    });
+    ranges
+}
+
 impl UsageReport {
     fn of(sums: UsageSums, series_bytes: Option<u64>) -> UsageReport {
-        let UsageSums { mut ranges, marked_bytes, deleted_bytes, .. } = sums;
-        ranges.sort_unstable();
-        ranges.dedup_by(|next, kept| {
-            let is_same = BlockRange { bytes: kept.bytes, ..*next } == *kept;
-            kept.bytes += if is_same { next.bytes } else { 0 };
-            is_same
-        });
+        let UsageSums { ranges, marked_bytes, deleted_bytes, .. } = sums;
+        let ranges = joined(ranges);
         let mut totals = Totals { marked_bytes, deleted_bytes, ..Totals::default() };
         let mut rows = Vec::new();
         for (tenant, own) in sums.rows {
@@ -195,13 +203,21 @@ impl QueryApi {
         let peers_time = options.timeout.min(self.parts().settings.timeout) / 2;
         let running = self.querier.admit(options).await?;
         let matchers = running.parse(texts.clone(), |texts| parse_filters(&texts)).await??.concat();
-        let (rules, _) = self.parts().limits.retention_rules();
+        let limits = &self.parts().limits;
         let proposal = asked.change.map(|change| {
-            change.propose(&scope, &texts.concat(), &matchers, &reporter.tenant_label, &rules)
+            change.propose(&scope, &texts.concat(), &matchers, &reporter.tenant_label, limits)
         });
-        let proposal = proposal.transpose()?;
+        let mut proposal = proposal.transpose()?;
+        if let (Some(proposal), Some(Change::Drop), Some(tenant)) =
+            (&mut proposal, asked.change, scope.payer())
+        {
+            let reporter = reporter.clone();
+            proposal.recorded =
+                running.compute(move || recorded_by(&reporter, tenant.as_str())).await?;
+        }
         let found = running.usage(&matchers, asked.label.clone(), asked.times, async |mut all| {
             all.change = proposal.as_ref().and_then(|proposal| proposal.cutoffs(now_ms));
+            all.recorded.extend(proposal.iter().flat_map(|it| &it.recorded).cloned());
             reporter.gather_stored(&scope, all, running.slot(), peers_time).await
         });
         let (mut sums, mut warnings) = found.await?;
@@ -219,7 +235,7 @@ impl QueryApi {
             let held: u64 = head.partitions.iter().map(|partition| partition.held_bytes).sum();
             let series_bytes =
                 (held + head.symbol_bytes).checked_div(head.series()).filter(|_| sees_all);
-            let saved_bytes = sums.saved_bytes;
+            let savings = Savings::take(&mut sums);
             let mut report = UsageReport::of(sums, series_bytes);
             report.time_ms = now_ms;
             report.label.clone_from(&asked.label);
@@ -228,12 +244,13 @@ impl QueryApi {
                 let evidence = Evidence::new(&reporter, &scope, reads, proposal.is_some());
                 let since_ms = evidence.fill(&mut report.rows, asked.unused_since_ms).min(now_ms);
                 report.reads_since_ms = Some(since_ms);
+                report.unused_since_ms = Some(since_ms.max(asked.unused_since_ms));
                 if (1..since_ms).contains(&asked.unused_since_ms) {
                     let since = date(since_ms);
                     warnings.insert(format!("these metrics may have been read before {since}"));
                 }
             }
-            report.preview = proposal.map(|proposal| proposal.preview(&report, saved_bytes));
+            report.preview = proposal.map(|proposal| proposal.preview(&report, &savings));
             // A young cluster has no blocks yet.
             if report.totals.bytes == 0 && params.get("sort").is_none_or(|sort| sort == "bytes") {
                 asked.rank = |row| row.amount.active_series;

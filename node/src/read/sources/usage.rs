@@ -34,6 +34,9 @@ pub(crate) struct UsageQuestion {
     /// For the preview of a retention rule, the tenant's cutoffs without it and with it.
     #[serde(default)]
     pub change: Option<[Cutoffs; 2]>,
+    /// For the preview of a drop rule, the metrics that rules record. It does not stop those.
+    #[serde(default)]
+    pub recorded: BTreeSet<String>,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
@@ -68,6 +71,10 @@ pub(crate) struct UsageSums {
     pub deleted_bytes: u64,
     /// The bytes that the changed cutoffs free; negative if a rule keeps series for longer.
     pub saved_bytes: i64,
+    /// What they would free in the blocks of other systems, which no job may change.
+    pub foreign_bytes: i64,
+    /// The ranges without [`UsageQuestion::recorded`], if there are such metrics.
+    pub sent_ranges: Vec<BlockRange>,
     /// Why the sums may be too low.
     pub gaps: BTreeSet<String>,
 }
@@ -107,6 +114,8 @@ impl UsageSums {
         self.marked_bytes += other.marked_bytes;
         self.deleted_bytes += other.deleted_bytes;
         self.saved_bytes += other.saved_bytes;
+        self.foreign_bytes += other.foreign_bytes;
+        self.sent_ranges.extend(other.sent_ranges);
         self.gaps.extend(other.gaps);
         Ok(())
     }
@@ -128,6 +137,7 @@ impl UsageQuestion {
             end_ms,
             bytes_max,
             change: None,
+            recorded: BTreeSet::new(),
         }
     }
 

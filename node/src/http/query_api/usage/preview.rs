@@ -1,22 +1,29 @@
 //! What a retention or a drop rule for a selector would save, and its lines for the limits file.
 
+use std::collections::BTreeSet;
+
 use cluster::state::{Cutoffs, RetentionRule};
 use proto::labels::METRIC_NAME;
 use proto::tombstones::Tombstone;
 use proto::{MatchOp, Matcher};
 use serde::{Deserialize, Serialize};
 
-use super::UsageReport;
 use super::readers::Readers;
+use super::{UsageReport, joined};
 use crate::http::query_api::params::{Params, invalid};
 use crate::http::query_api::reply::ApiError;
 use crate::read::TenantScope;
-use crate::read::sources::usage::BlockRange;
-use crate::tenants::retention::{Insertion, RetentionRules};
+use crate::read::sources::usage::{BlockRange, UsageSums};
+use crate::tenants::limits_file::Limits;
+use crate::tenants::retention::Insertion;
 
 const DAY_MS: i64 = 86_400_000;
 const DAYS_MIN: i64 = 2;
 const DAYS_MAX: i64 = 36_500;
+/// Most metrics that a note names.
+const NAMES_MAX: usize = 5;
+const FOREIGN: &str = "Blocks of another system have such samples too. The rule hides them for good, \
+    but frees their space only after `granary bucket own`.";
 
 #[derive(Clone, Copy)]
 pub(super) enum Change {
@@ -33,6 +40,22 @@ pub(super) struct Proposal {
     selector: Vec<Matcher>,
     /// The rules before it.
     earlier: Vec<RetentionRule>,
+    /// The metrics that a drop rule cannot stop, because the tenant's rules write them.
+    pub recorded: BTreeSet<String>,
+}
+
+/// What a measurement has found out about a change.
+pub(super) struct Savings {
+    bytes: i64,
+    foreign_bytes: i64,
+    sent_ranges: Vec<BlockRange>,
+}
+
+impl Savings {
+    pub(super) fn take(sums: &mut UsageSums) -> Savings {
+        let sent_ranges = joined(std::mem::take(&mut sums.sent_ranges));
+        Savings { bytes: sums.saved_bytes, foreign_bytes: sums.foreign_bytes, sent_ranges }
+    }
 }
 
 #[derive(Default, Serialize, Deserialize)]
@@ -45,6 +68,8 @@ pub(crate) struct Preview {
     pub saved_bytes_per_day: Option<u64>,
     pub readers: Readers,
     pub lines: String,
+    /// What the rule cannot remove, and the remedy.
+    pub notes: Vec<String>,
 }
 
 impl Change {
@@ -59,19 +84,23 @@ impl Change {
         }
     }
 
-    /// `rules` are the retention rules of all tenants.
     pub(super) fn propose(
         self,
         scope: &TenantScope,
         selector: &str,
         matchers: &[Matcher],
         tenant_label: &str,
-        rules: &RetentionRules,
+        limits: &Limits,
     ) -> Result<Proposal, ApiError> {
         let tenant =
             scope.payer().ok_or_else(|| invalid("tenant", "a preview needs one tenant"))?;
         if matchers.iter().any(|matcher| matcher.name() == tenant_label) {
             return Err(invalid("match[]", &format!("a rule must not name {tenant_label}")));
+        }
+        if let Some(name) = matchers.iter().map(Matcher::name).find(|name| limits.is_added(name)) {
+            let why =
+                format!("a rule cannot match {name}, which queries add and series do not store");
+            return Err(invalid("match[]", &why));
         }
         if selector.is_empty() {
             return Err(invalid("match[]", "a preview needs a selector"));
@@ -84,6 +113,7 @@ impl Change {
         let mut earlier = Vec::new();
         let (section, list, entries) = match self {
             Change::Keep { days } => {
+                let (rules, _) = limits.retention_rules();
                 let before = rules.get(tenant.as_str()).cloned().unwrap_or_default();
                 let insertion = Insertion::of(&before, matchers, days as u32);
                 let list = format!("by_selector:  # {}", advice(&insertion));
@@ -101,7 +131,11 @@ impl Change {
         let entries = String::from_iter(entries.iter().map(|it| format!("        - {{{it}}}\n")));
         let tenant = quoted(tenant.as_str());
         let lines = format!("{section}:\n  tenants:\n    {tenant}:\n      {list}\n{entries}");
-        Ok(Proposal { change: self, lines, lists, selector: matchers.to_vec(), earlier })
+        limits.check_lines(&lines).map_err(|why| {
+            invalid("match[]", &format!("the limits file would be refused with this rule: {why}"))
+        })?;
+        let selector = matchers.to_vec();
+        Ok(Proposal { change: self, lines, lists, selector, earlier, recorded: BTreeSet::new() })
     }
 }
 
@@ -124,8 +158,21 @@ impl Proposal {
         })
     }
 
-    /// `saved_bytes` is what its cutoffs free.
-    pub(super) fn preview(self, report: &UsageReport, saved_bytes: i64) -> Preview {
+    /// Names the reported metrics that a drop rule leaves alone.
+    fn still_recorded(&self, report: &UsageReport) -> Option<String> {
+        let all = report.rows.iter().map(|row| row.value.as_str());
+        let all = Vec::from_iter(all.filter(|metric| self.recorded.contains(*metric)));
+        let more = if all.len() > NAMES_MAX { " and others" } else { "" };
+        (!all.is_empty()).then(|| {
+            format!(
+                "A drop rule does not stop what rules write, so the saving leaves out {}{more}. \
+                 Remove their rules instead.",
+                all[..all.len().min(NAMES_MAX)].join(", ")
+            )
+        })
+    }
+
+    pub(super) fn preview(self, report: &UsageReport, savings: &Savings) -> Preview {
         let readers = Readers::of_all(&report.rows);
         let notes = (1..).zip(&self.earlier).filter_map(|(number, rule)| {
             let metrics = self.taken_by(rule, report)?;
@@ -136,12 +183,16 @@ impl Proposal {
         match self.change {
             Change::Keep { days } => Preview {
                 cutoff_ms: Some((report.time_ms.div_euclid(DAY_MS) - days) * DAY_MS),
-                saved_bytes: Some(saved_bytes.max(0).unsigned_abs()),
+                saved_bytes: Some(savings.bytes.max(0).unsigned_abs()),
+                notes: Vec::from_iter((savings.foreign_bytes > 0).then(|| FOREIGN.to_owned())),
                 ..preview
             },
             Change::Drop => {
-                let each = report.ranges.chunk_by(|a, b| a.resolution_ms == b.resolution_ms);
-                Preview { saved_bytes_per_day: Some(each.map(bytes_per_day).sum()), ..preview }
+                let note = self.still_recorded(report);
+                let ranges = if note.is_some() { &savings.sent_ranges } else { &report.ranges };
+                let each = ranges.chunk_by(|a, b| a.resolution_ms == b.resolution_ms);
+                let saved_bytes_per_day = Some(each.map(bytes_per_day).sum());
+                Preview { saved_bytes_per_day, notes: Vec::from_iter(note), ..preview }
             }
         }
     }

@@ -11,12 +11,14 @@ use serde::{Deserialize, Serialize};
 use super::Row;
 use crate::peer::reports::Reporter;
 use crate::read::TenantScope;
+use crate::ruler::OF_GROUPS;
 use crate::tenants::source_tenants::SourceTenants;
 use crate::tenants::stored_group::{spec_of, unpack};
 use crate::tracking::reads::{ReadsReport, TenantReads};
 
 /// Most rules that are named for a metric, or for a preview.
 const RULES_MAX: usize = 20;
+const OF_ALERTS: [&str; 3] = [rules::ALERTS, rules::ALERTS_FOR_STATE, rules::ALERTS_KEPT_SINCE];
 const FOREIGN_RULE: &str = "a rule of another tenant";
 
 #[derive(Default, Serialize, Deserialize)]
@@ -142,6 +144,23 @@ impl Evidence {
         }
         since_ms
     }
+}
+
+/// The metrics that the rules of a tenant write.
+pub(super) fn recorded_by(reporter: &Reporter, tenant: &str) -> BTreeSet<String> {
+    let mut recorded = BTreeSet::new();
+    for (_, stored) in reporter.cluster.state().rules.all().filter(|(key, _)| key.tenant == tenant)
+    {
+        proto::throttle::point();
+        for rule in unpack(&stored.packed).iter().flat_map(|group| &group.rules) {
+            match rule.alerting {
+                Some(_) => recorded.extend(OF_ALERTS.map(str::to_owned)),
+                None => drop(recorded.insert(rule.name.clone())),
+            }
+        }
+        recorded.extend(OF_GROUPS.map(str::to_owned));
+    }
+    recorded
 }
 
 fn names_metrics(matcher: &Matcher) -> bool {

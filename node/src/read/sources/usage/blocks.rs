@@ -201,7 +201,11 @@ impl UsagePass {
         let usage = self.usage(&job, &job.grouping).await?;
         if let Some([before, after]) = self.change.get() {
             let saved = self.kept_bytes(&job, before).await? - self.kept_bytes(&job, after).await?;
-            self.sums.lock().saved_bytes += saved;
+            let is_foreign = self.bucket.as_ref().is_some_and(|index| index.is_foreign(ulid));
+            match is_foreign && !self.meter.cluster.state().settings.owns_foreign {
+                true => self.sums.lock().foreign_bytes += saved,
+                false => self.sums.lock().saved_bytes += saved,
+            }
         }
         // New series fill only the end of a block, so start at the first sample. Rounding down
         // keeps the ranges of full blocks equal.
@@ -216,6 +220,7 @@ impl UsagePass {
         };
         let all_series = usage.groups.iter().map(|group| group.series).sum();
         let mut sums = self.sums.lock();
+        let mut sent = range;
         for group in &usage.groups {
             let share = self.share_between(group.times_ms.0, group.times_ms.1.saturating_add(1));
             if share <= 0.0 {
@@ -232,9 +237,11 @@ impl UsagePass {
             let value = if question.label.is_some() { &group.value } else { "" };
             sums.add_row(job.tenant.as_str(), value, amount, budget)?;
             range.bytes += bytes;
+            sent.bytes += if question.recorded.contains(value) { 0 } else { bytes };
         }
         sums.deleted_bytes += scaled(usage.deleted_bytes, self.share_of(&job.block));
         sums.ranges.push(range);
+        sums.sent_ranges.extend((!question.recorded.is_empty()).then_some(sent));
         Ok(())
     }
 }
