@@ -25,6 +25,9 @@ pub struct GroupSpec {
     pub(crate) evaluation_delay: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) limit: Option<i64>,
+    /// Of Mimir.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) align_evaluation_time_on_interval: Option<bool>,
     /// Of Thanos. No rule here records or resolves anything from a partial answer.
     #[serde(skip_serializing)]
     pub(crate) partial_response_strategy: Option<String>,
@@ -72,6 +75,11 @@ impl GroupSpec {
     /// The tenants that the group reads instead of its own. In a name, `*` stands for any text.
     pub fn source_tenants(&self) -> &[String] {
         &self.source_tenants
+    }
+
+    /// Whether it is evaluated at the multiples of its interval.
+    pub fn is_aligned(&self) -> bool {
+        self.align_evaluation_time_on_interval == Some(true)
     }
 
     /// The user whose rights it needs to read them.

@@ -96,7 +96,7 @@ impl PeerTls {
             tracing::warn!(
                 %caller, %error,
                 "a caller of --grpc-address is not trusted; if it is Thanos Query, point it to \
-                 --thanos.address"
+                 --thanos.address. OTLP goes over HTTP to --remote-write.address"
             );
         }
     }

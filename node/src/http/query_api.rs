@@ -20,6 +20,7 @@ mod form;
 mod labels;
 mod language;
 mod metric_reads;
+mod mimir_cardinality;
 mod multipart;
 mod params;
 pub(crate) mod remote_read;
@@ -54,15 +55,20 @@ impl QueryApi {
 /// Mounts `/api/v1`, `/federate`, and a 404 or 405 for all other requests: mount other services
 /// before. Needs a `web::Data<QueryApi>`.
 pub fn configure(config: &mut web::ServiceConfig) {
+    use mimir_cardinality::{active, names, values};
+
     configure_evaluation(config);
     let scope = web::scope("/api/v1")
         .service(web::resource("/series").get(labels::series).post(labels::series))
         .service(web::resource("/labels").get(labels::names).post(labels::names))
-        .route("/label/{name}/values", web::get().to(labels::values))
+        .service(web::resource("/label/{name}/values").get(labels::values).post(labels::values))
         .route("/metadata", web::get().to(labels::metadata))
         .service(web::resource("/query_exemplars").get(exemplars::query).post(exemplars::query))
         .service(web::resource("/format_query").get(language::format).post(language::format))
         .service(web::resource("/parse_query").get(language::tree).post(language::tree))
+        .service(web::resource("/cardinality/label_names").get(names).post(names))
+        .service(web::resource("/cardinality/label_values").get(values).post(values))
+        .service(web::resource("/cardinality/active_series").get(active).post(active))
         .route("/read", web::post().to(remote_read::read))
         .route("/rules", web::get().to(rules::groups))
         .route("/alerts", web::get().to(rules::alerts))

@@ -64,12 +64,40 @@ pub fn configure(config: &mut web::ServiceConfig) {
     config.default_service(web::to(unrouted));
 }
 
+/// Mounts the paths to which Grafana's recording rules write, on the query port. Without an
+/// ingester in the app's data, they are refused.
+pub(crate) fn configure_for_users(config: &mut web::ServiceConfig) {
+    for path in ["/api/v1/write", "/api/v1/push"] {
+        config.route(path, web::post().to(receive_from_user));
+    }
+}
+
+/// Without users, a proxy may expose the query port to people who should only read.
+async fn receive_from_user(
+    request: HttpRequest,
+    payload: web::Payload,
+    ingester: Option<web::Data<Ingester>>,
+) -> HttpResponse {
+    if caller_of(&request).name.is_empty() {
+        return HttpResponse::NotFound().content_type("text/plain; charset=utf-8").body(
+            "404 page not found\nthis path is on the port of --remote-write.address. The query \
+             port accepts writes only from a user of --http.config with the permission write\n",
+        );
+    }
+    match ingester {
+        Some(ingester) => receive(request, payload, ingester).await,
+        None => refuse_without_role().await,
+    }
+}
+
 /// Mounts the refusal of a node that takes no writes. A retry may reach another node.
 pub(crate) fn configure_without_role(config: &mut web::ServiceConfig) {
-    config.default_service(web::to(|| async {
-        let why = "this node takes no writes, as it lacks --role=receive".to_owned();
-        refuse(&Refusal::Write(Unavailable::NotReady(why).into()))
-    }));
+    config.default_service(web::to(refuse_without_role));
+}
+
+async fn refuse_without_role() -> HttpResponse {
+    let why = "this node takes no writes, as it lacks --role=receive".to_owned();
+    refuse(&Refusal::Write(Unavailable::NotReady(why).into()))
 }
 
 async fn receive(

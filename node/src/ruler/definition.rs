@@ -84,7 +84,10 @@ impl Ruler {
         let records = group.rules.iter().any(|rule| rule.alerting.is_none());
         Timing {
             interval_ms,
-            offset_ms: offset_ms(key, definition.created_ms, interval_ms),
+            offset_ms: match group.spec.is_aligned() {
+                true => 0,
+                false => offset_ms(key, definition.created_ms, interval_ms),
+            },
             is_urgent,
             wait_ms: self.wait_ms(definition),
             data_age_ms: records.then_some(group.query_offset_ms),

@@ -128,7 +128,12 @@ impl Start {
         let guard = web::Data::from(self.guard.clone());
         let endpoints = edges.endpoints.clone();
         let snapshots = edges.snapshots.clone();
+        let ingester = ingester.map(web::Data::from);
+        let for_users = ingester.clone();
         let http = HttpApp::new(self.guard.clone(), move |config| {
+            if let Some(ingester) = &for_users {
+                config.app_data(ingester.clone());
+            }
             if let Some(reloads) = &reloads {
                 config.app_data(reloads.clone());
             }
@@ -153,11 +158,12 @@ impl Start {
                 .configure(overview::configure)
                 .configure(assets::configure)
                 .configure(login::configure)
+                .configure(receive::configure_for_users)
                 .configure(query_api::configure);
         });
         let http = http.workers(ADMIN_WORKERS).compressed().shared_with(self.origins()?);
         let otlp_file = web::Data::from(self.env.otlp.clone());
-        let write = match ingester.map(web::Data::from) {
+        let write = match ingester {
             Some(edge) => HttpApp::new(self.guard.clone(), move |config| {
                 config.app_data(edge.clone()).configure(receive::configure);
                 config.app_data(otlp_file.clone()).configure(otlp::configure);

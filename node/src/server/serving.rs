@@ -17,7 +17,7 @@ use proto::Matcher;
 use super::guard::Guard;
 use super::prefix::{self, Prefixes};
 pub(crate) use super::tcp::TcpHttp;
-use super::{cors, counting, mimir};
+use super::{cors, counting, long_urls, mimir};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
@@ -143,7 +143,10 @@ impl HttpApp {
             }))
             .wrap(from_fn(move |request, next| mimir::translate(mimir.clone(), request, next)))
             .wrap(from_fn(move |request, next| prefix::strip(prefixes.clone(), request, next)))
-            .wrap(from_fn(move |request, next| close_if_due(readiness.clone(), request, next)))
+            .wrap(from_fn(move |request: ServiceRequest, next| {
+                long_urls::take(request.request());
+                close_if_due(readiness.clone(), request, next)
+            }))
             .configure(move |config| configure(config))
     }
 }

@@ -98,7 +98,7 @@ impl TcpHttp {
             None => server.listen("http", listener, move || {
                 fn_service(move |stream: TcpStream| {
                     let peer = set_up(&stream);
-                    ready(Ok((LenientStream::new(stream, is_lenient), Protocol::Http1, peer)))
+                    ready(Ok((LenientStream::new(stream, is_lenient, peer), Protocol::Http1, peer)))
                 })
                 .and_then(http_service(
                     &app,
@@ -114,7 +114,7 @@ impl TcpHttp {
                         .map_err(drop)
                         .map(move |stream: TlsStream<TcpStream>| {
                             let peer = set_up(stream.get_ref().0);
-                            (LenientStream::new(stream, is_lenient), Protocol::Http1, peer)
+                            (LenientStream::new(stream, is_lenient, peer), Protocol::Http1, peer)
                         })
                         .and_then(http_service(
                             &app,
@@ -168,7 +168,7 @@ where
         .client_disconnect_timeout(DISCONNECT_TIMEOUT)
         .on_connect_ext(move |stream: &LenientStream<S>, data: &mut Extensions| {
             data.insert(Counted::new(&open));
-            data.insert(stream.rewriting());
+            data.insert(stream.long_urls());
             if is_write_port {
                 data.insert(Opened::now());
             }

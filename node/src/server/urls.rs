@@ -4,42 +4,32 @@
 //! Request lines of HTTP/1 are rewritten before actix reads them. If it is in any way unclear where
 //! the next request begins, the rest of the connection passes unchanged.
 
-use std::cell::Cell;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
-use actix_web::HttpRequest;
 use bytes::{Buf, BufMut, BytesMut};
 use percent_encoding::{AsciiSet, percent_encode};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::http2;
+use super::long_urls::{self, LongUrls, Permit};
 
 /// Longest URL that actix takes.
 const URL_BYTES_MAX: usize = 65_534;
 /// Longest head of a request that actix takes.
 const LINE_BYTES_MAX: usize = 128 << 10;
-/// Carries the parameters of a longer URL.
-const LONG_QUERY: &str = "granary-long-query";
-
-/// The parameters of a request's URL, still encoded; `None` if a client has sent the header of long
-/// URLs itself, which would get parameters past a proxy that checks them.
-pub(crate) fn query_of(request: &HttpRequest) -> Option<&str> {
-    let Some(header) = request.headers().get(LONG_QUERY) else {
-        return Some(request.query_string());
-    };
-    request.conn_data::<Rewriting>().filter(|rewriting| rewriting.0.get())?;
-    header.to_str().ok()
-}
-
-/// Whether all requests of a connection so far went through the [`Rewriter`].
-#[derive(Clone)]
-pub(super) struct Rewriting(Rc<Cell<bool>>);
 
 /// Finds the request lines in the bytes of a connection.
 struct Rewriter {
-    rewriting: Rewriting,
+    urls: Rc<LongUrls>,
     line: Vec<u8>,
+    /// For a request line that is longer than others may be.
+    permit: Option<Permit>,
+    /// Whether the rest of the request line is skipped.
+    is_too_long: bool,
     is_in_head: bool,
     /// The length that the current head has announced.
     announced: Option<u64>,
@@ -48,9 +38,13 @@ struct Rewriter {
 
 impl Rewriter {
     fn new(is_on: bool) -> Rewriter {
+        let urls = Rc::new(LongUrls::default());
+        urls.is_rewriting.set(is_on);
         Rewriter {
-            rewriting: Rewriting(Rc::new(Cell::new(is_on))),
+            urls,
             line: Vec::new(),
+            permit: None,
+            is_too_long: false,
             is_in_head: false,
             announced: None,
             body_left: 0,
@@ -58,7 +52,7 @@ impl Rewriter {
     }
 
     fn is_on(&self) -> bool {
-        self.rewriting.0.get()
+        self.urls.is_rewriting.get()
     }
 
     fn push(&mut self, mut bytes: &[u8], out: &mut BytesMut) {
@@ -73,9 +67,11 @@ impl Rewriter {
             let count = bytes.iter().position(|b| *b == b'\n').map_or(bytes.len(), |end| end + 1);
             let (piece, rest) = bytes.split_at(count);
             bytes = rest;
-            self.line.extend_from_slice(piece);
+            if !self.is_too_long {
+                self.line.extend_from_slice(piece);
+            }
             let is_text = piece.iter().all(|b| !b.is_ascii_control() || b"\r\n\t".contains(b));
-            if !is_text || self.line.len() > LINE_BYTES_MAX {
+            if !is_text || self.line.len() > LINE_BYTES_MAX && !self.extend_limit() {
                 self.stop(out);
             } else if piece.ends_with(b"\n") {
                 self.end_line(out);
@@ -84,8 +80,27 @@ impl Rewriter {
         out.put_slice(bytes);
     }
 
+    /// Whether the line may go on. If it is too long, only its path is kept, so that the client
+    /// gets an error with a reason.
+    fn extend_limit(&mut self) -> bool {
+        let Some(end) = self.line.iter().take(URL_BYTES_MAX).position(|b| *b == b'?') else {
+            return false;
+        };
+        if self.is_in_head || !takes_long_urls(&String::from_utf8_lossy(&self.line[..end])) {
+            return false;
+        }
+        self.permit = self.permit.take().or_else(Permit::acquire);
+        if self.permit.is_none() || self.line.len() > long_urls::URL_BYTES_MAX {
+            self.line = [&self.line[..end], b"? HTTP/1.1\r\n"].concat();
+            self.is_too_long = true;
+            self.permit = None;
+        }
+        true
+    }
+
     fn stop(&mut self, out: &mut BytesMut) {
-        self.rewriting.0.set(false);
+        self.urls.is_rewriting.set(false);
+        self.permit = None;
         out.put_slice(&std::mem::take(&mut self.line));
     }
 
@@ -93,6 +108,7 @@ impl Rewriter {
         let is_clear = if self.is_in_head { self.header(out) } else { self.request_line(out) };
         if is_clear.is_some() {
             self.line.clear();
+            self.line.shrink_to(URL_BYTES_MAX);
         } else {
             self.stop(out);
         }
@@ -105,17 +121,17 @@ impl Rewriter {
             return None;
         }
         let url = escaped(url);
-        // Only the query API looks for the header.
-        let long = url.split_once('?').filter(|(path, _)| {
-            let is_query_api = path.contains("/api/v1/") && !path.contains("/v1/granary/");
-            url.len() > URL_BYTES_MAX && is_query_api && !path.contains("//")
-        });
+        let is_too_long = std::mem::take(&mut self.is_too_long);
+        let permit = self.permit.take();
+        let is_long = is_too_long || url.len() > URL_BYTES_MAX;
+        let long = url.split_once('?').filter(|(path, _)| is_long && takes_long_urls(path));
         let target = long.map_or(url.as_str(), |(path, _)| path);
         for piece in [method, b" ", target.as_bytes(), b" ", version] {
             out.put_slice(piece);
         }
         if let Some((_, query)) = long {
-            out.put_slice(format!("{LONG_QUERY}: {query}\r\n").as_bytes());
+            let number = self.urls.keep((!is_too_long).then(|| query.to_owned()), permit);
+            out.put_slice(format!("{}: {number}\r\n", long_urls::HEADER).as_bytes());
         }
         self.is_in_head = true;
         Some(())
@@ -128,7 +144,7 @@ impl Rewriter {
         } else {
             let (name, value) = self.line.split_at(self.line.iter().position(|b| *b == b':')?);
             let name = name.trim_ascii();
-            let unclear = ["transfer-encoding", "upgrade", LONG_QUERY];
+            let unclear = ["transfer-encoding", "upgrade", long_urls::HEADER];
             if unclear.iter().any(|other| name.eq_ignore_ascii_case(other.as_bytes())) {
                 return None;
             }
@@ -144,6 +160,12 @@ impl Rewriter {
     }
 }
 
+/// Only the query API looks for their parameters.
+fn takes_long_urls(path: &str) -> bool {
+    let is_query_api = path.contains("/api/v1/") && !path.contains("/v1/granary/");
+    (is_query_api || path.ends_with("/federate")) && !path.contains("//")
+}
+
 fn escaped(url: &[u8]) -> String {
     const REFUSED: &AsciiSet = &AsciiSet::EMPTY.add(b'"').add(b'<').add(b'>').add(b'`');
     percent_encode(url, REFUSED).to_string()
@@ -154,21 +176,43 @@ pub(super) struct LenientStream<S> {
     pub(super) inner: S,
     rewriter: Rewriter,
     rewritten: BytesMut,
+    peer: Option<SocketAddr>,
+    has_read: bool,
 }
 
 impl<S> LenientStream<S> {
     /// If it is not on, all bytes pass unchanged.
-    pub(super) fn new(inner: S, is_on: bool) -> LenientStream<S> {
-        LenientStream { inner, rewriter: Rewriter::new(is_on), rewritten: BytesMut::new() }
+    pub(super) fn new(inner: S, is_on: bool, peer: Option<SocketAddr>) -> LenientStream<S> {
+        let rewriter = Rewriter::new(is_on);
+        LenientStream { inner, rewriter, rewritten: BytesMut::new(), peer, has_read: false }
     }
 
-    /// For the data of the connection; see [`query_of`].
-    pub(super) fn rewriting(&self) -> Rewriting {
-        self.rewriter.rewriting.clone()
+    /// For the data of the connection.
+    pub(super) fn long_urls(&self) -> Rc<LongUrls> {
+        self.rewriter.urls.clone()
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for LenientStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> LenientStream<S> {
+    /// Ends the connection if it begins as HTTP/2.
+    fn poll_inner(
+        &mut self,
+        cx: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let before = buffer.filled().len();
+        ready!(Pin::new(&mut self.inner).poll_read(cx, buffer))?;
+        let is_first = !std::mem::replace(&mut self.has_read, true);
+        if is_first && buffer.filled()[before..].starts_with(http2::PREFACE) {
+            buffer.set_filled(before);
+            // A new connection has room for these few bytes.
+            let _ = Pin::new(&mut self.inner).poll_write(cx, &http2::refuse(self.peer));
+        }
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for LenientStream<S> {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -177,10 +221,10 @@ impl<S: AsyncRead + Unpin> AsyncRead for LenientStream<S> {
         let this = self.get_mut();
         while this.rewritten.is_empty() {
             if !this.rewriter.is_on() {
-                return Pin::new(&mut this.inner).poll_read(cx, buffer);
+                return this.poll_inner(cx, buffer);
             }
             let before = buffer.filled().len();
-            ready!(Pin::new(&mut this.inner).poll_read(cx, buffer))?;
+            ready!(this.poll_inner(cx, buffer))?;
             if buffer.filled().len() == before {
                 return Poll::Ready(Ok(()));
             }
@@ -240,6 +284,18 @@ mod tests {
         ] {
             let sent = format!("{head}GET /?q=\"a\" HTTP/1.1\r\n\r\n").into_bytes();
             assert_eq!(rewrite(&sent, 7), (sent, false));
+        }
+    }
+
+    #[test]
+    fn a_long_url_leaves_a_short_request_and_the_connection_goes_on() {
+        for length in [URL_BYTES_MAX, 900 << 10, 5 << 20] {
+            let line = format!("GET /api/v1/labels?{} HTTP/1.1\r\n\r\n", "a".repeat(length));
+            let (found, is_on) = rewrite(line.repeat(2).as_bytes(), 8_000);
+            let expected = [1, 2].map(|number| {
+                format!("GET /api/v1/labels HTTP/1.1\r\n{}: {number}\r\n\r\n", long_urls::HEADER)
+            });
+            assert_eq!((String::from_utf8(found).unwrap(), is_on), (expected.concat(), true));
         }
     }
 

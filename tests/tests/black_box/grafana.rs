@@ -16,6 +16,9 @@ use tests::promql::data::{SPAN_MS, TENANT};
 use tests::query::{form_text, seconds};
 use tests::write;
 
+mod routes;
+mod rules;
+
 /// A request: path and parameters.
 struct Asked {
     path: &'static str,
@@ -121,9 +124,18 @@ fn save_and_test(both: &Both) {
     // By this field Grafana knows that it may change rules, as in Mimir.
     let features = own["data"].as_object_mut().and_then(|data| data.remove("features"));
     assert_eq!(features.unwrap_or_default()["ruler_config_api"], "true");
+    let application = own["data"].as_object_mut().and_then(|data| data.remove("application"));
+    assert_eq!(application.unwrap_or_default(), "granary");
     assert_eq!(fields(&own["data"]), fields(&other["data"]));
     let version = own["data"]["version"].as_str().unwrap_or_default().split('.');
     assert_eq!(version.filter(|part| part.parse::<u32>().is_ok()).count(), 3, "{own}");
+    let info = asked("/api/v1/status/runtimeinfo", &[]);
+    let [own, other] = [both.node(), both.prometheus.address].map(|at| json_of(&info.get(at)));
+    for (name, value) in other["data"].as_object().expect("an object") {
+        let kind = std::mem::discriminant(&own["data"][name]);
+        assert_eq!(kind, std::mem::discriminant(value), "{name} in {own}");
+    }
+    assert_eq!(own["data"]["reloadConfigSuccess"], true);
 }
 
 /// Panels of a dashboard: ranges, instants and exemplars.

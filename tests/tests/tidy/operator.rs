@@ -3,7 +3,7 @@
 use tests::sources::files;
 
 /// The last segment of each route that the operator leaves out, with the reason.
-const EXCEPTIONS: [(&str, &str); 8] = [
+const EXCEPTIONS: [(&str, &str); 9] = [
     ("{hashring}", "the profile `changes` sets the replication factor"),
     ("forget", "simulated nodes need a bucket; the black-box tests `accidents` cover it"),
     ("reload", "it reads files, which the nodes also poll"),
@@ -11,6 +11,7 @@ const EXCEPTIONS: [(&str, &str); 8] = [
     ("session", "it changes nothing: the client keeps its session"),
     ("logout", "the same"),
     ("read", "it changes nothing"),
+    ("receive_from_user", "simulated nodes have no users; with one, it is the route `receive`"),
     ("export", "the default profile sends OTLP"),
 ];
 

@@ -9,7 +9,6 @@ use super::QueryApi;
 use super::answer::Answer;
 use super::form::Form;
 use super::labels::LabelObject;
-use super::language::short_query;
 use super::params::Params;
 use super::reply::{ApiError, respond, written};
 use crate::read::names::Found;
@@ -34,7 +33,7 @@ impl QueryApi {
             return Err(ApiError::bad_data("end timestamp must not be before start timestamp"));
         }
         let options = self.options(request, &params)?;
-        let query = short_query(&params).map_err(ApiError::bad_data)?;
+        let query = params.query().to_owned();
         let running = self.querier.admit(options).await?;
         running.screen_lookup(std::slice::from_ref(&query), TimeRange { start_ms, end_ms }).await?;
         let selectors = running.compute(move || selectors_of(&query)).await?;

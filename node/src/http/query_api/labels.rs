@@ -35,9 +35,10 @@ pub async fn names(request: HttpRequest, body: Form, api: web::Data<QueryApi>) -
 pub async fn values(
     request: HttpRequest,
     name: web::Path<String>,
+    body: Form,
     api: web::Data<QueryApi>,
 ) -> HttpResponse {
-    respond(api.label_values(&request, &name).await)
+    respond(api.label_values(&request, &name, &body).await)
 }
 
 /// `metadata`.
@@ -89,8 +90,9 @@ impl QueryApi {
         &self,
         request: &HttpRequest,
         name: &str,
+        body: &[u8],
     ) -> Result<HttpResponse, ApiError> {
-        let params = Params::of(request, &[])?;
+        let params = Params::of(request, body)?;
         let name = unescape(name);
         let options = self.options(request, &params)?;
         let Some(times) = times(&params)? else { return nothing() };

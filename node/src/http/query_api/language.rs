@@ -61,7 +61,7 @@ impl QueryApi {
 }
 
 /// The query of a request that only parses it.
-pub(super) fn short_query(params: &Params) -> Result<String, String> {
+fn short_query(params: &Params) -> Result<String, String> {
     let bytes = params.query().len();
     if bytes > QUERY_BYTES_MAX {
         return Err(format!("the query has {bytes} bytes; at most {QUERY_BYTES_MAX} are taken"));

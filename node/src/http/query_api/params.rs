@@ -14,7 +14,7 @@ use crate::read::names::Selectors;
 pub(super) mod times;
 
 /// Most selectors (`match[]`) in a request.
-const SELECTORS_MAX: usize = 256;
+const SELECTORS_MAX: usize = 10_000;
 
 /// Parameters of the form, with POST or PUT, and then those of the URL.
 pub struct Params(Vec<(String, String)>);
@@ -24,10 +24,12 @@ impl Params {
     pub fn of(request: &HttpRequest, body: &[u8]) -> Result<Params, ApiError> {
         let has_form = [Method::POST, Method::PUT].contains(request.method());
         let mut all = if has_form { form_pairs(request, body)? } else { Vec::new() };
-        let query = crate::server::urls::query_of(request).ok_or_else(|| {
-            ApiError::bad_data("the URL is too long for this connection: send a form by POST")
+        let query = crate::server::long_urls::query_of(request).ok_or_else(|| {
+            ApiError::bad_data(
+                "the URL has over 1 MiB, or too many long ones are open: send a form by POST",
+            )
         })?;
-        all.append(&mut pairs(query)?);
+        all.append(&mut pairs(&query)?);
         Ok(Params(all))
     }
 

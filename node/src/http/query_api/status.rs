@@ -7,7 +7,9 @@ use serde_json::{Value, json};
 
 use super::QueryApi;
 use super::reply::{ApiError, found, respond};
+use crate::backfill::date;
 use crate::config::Config;
+use crate::env::Reloads;
 use crate::http::guard::caller_of;
 use crate::server::access::Access;
 use crate::server::endpoints::sees_cluster;
@@ -45,14 +47,22 @@ pub async fn build_info(request: HttpRequest) -> HttpResponse {
     let may_change = caller.name.is_empty() || of_rules.is_some();
     data(&json!({
         "version": env!("CARGO_PKG_VERSION"), "revision": "", "branch": "", "buildUser": "",
-        "buildDate": "", "goVersion": "", "features": {"ruler_config_api": may_change.to_string()},
+        "application": "granary", "buildDate": "", "goVersion": "",
+        "features": {"ruler_config_api": may_change.to_string()},
     }))
 }
 
-/// Facts of this process.
-pub async fn runtime_info(api: web::Data<QueryApi>) -> HttpResponse {
+/// Facts of this process. Prometheus' clients take a missing key for a failed reload.
+pub async fn runtime_info(request: HttpRequest, api: web::Data<QueryApi>) -> HttpResponse {
     let now_ms = api.parts().clock.now_ms();
+    let started = date(api.parts().metrics.tracker.started_ms());
+    let refusals = request.app_data::<Reloads>().map(Reloads::last).unwrap_or_default();
     data(&json!({
+        "startTime": started, "serverTime": date(now_ms), "lastConfigTime": started,
+        "reloadConfigSuccess": refusals.values().all(Option::is_none),
+        // These have no meaning here, or would tell a tenant about the machine.
+        "CWD": "", "hostname": "", "corruptionCount": 0, "goroutineCount": 0, "GOMAXPROCS": 0,
+        "GOMEMLIMIT": 0, "GOGC": "", "GODEBUG": "", "storageRetention": "",
         "application": "granary", "applicationVersion": env!("CARGO_PKG_VERSION"),
         "serverTimeMs": now_ms, "queryConcurrency": api.parts().settings.concurrent_max,
         "queryTimeoutSeconds": api.parts().settings.timeout.as_secs_f64(),

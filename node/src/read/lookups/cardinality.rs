@@ -51,6 +51,20 @@ pub struct Cardinality {
     pub series_by_tenant: Vec<Count>,
 }
 
+/// The series in memory by their labels, which are sorted by name.
+pub(crate) struct LabelCounts {
+    pub series: u64,
+    pub labels: Vec<LabelCount>,
+}
+
+pub(crate) struct LabelCount {
+    pub name: String,
+    pub values: u64,
+    pub series: u64,
+    /// The values with the most series.
+    pub top: Vec<Count>,
+}
+
 #[derive(Default)]
 struct SeriesTally {
     /// Only the series that match all of these count.
@@ -201,6 +215,38 @@ impl SeriesTally {
     }
 }
 
+impl SeriesTally {
+    /// Of these labels with `limit` values each, or of all without any.
+    fn by_label(
+        &self,
+        names: Option<&[String]>,
+        tenant_label: &str,
+        limit: usize,
+        budget: &Budget,
+    ) -> Result<LabelCounts, ReadError> {
+        let stored = self.pairs.iter().filter_map(|(pair, it)| Some((pair.iter().next()?, *it)));
+        let tenants = self.tenants.iter().map(|(name, it)| ((tenant_label, name.as_str()), *it));
+        let mut all: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        // Queries show a stored label with that name under another one.
+        for ((name, value), series) in stored.filter(|it| it.0.0 != tenant_label).chain(tenants) {
+            proto::throttle::point();
+            if names.is_none_or(|names| names.iter().any(|it| it == name)) {
+                all.entry(name).or_default().push(([value], series));
+            }
+        }
+        let labels = all.into_iter().map(|(name, counts)| {
+            Ok(LabelCount {
+                name: name.to_owned(),
+                values: counts.len() as u64,
+                series: counts.iter().map(|(_, series)| series).sum(),
+                top: greatest(counts, names.map_or(0, |_| limit), budget)?,
+            })
+        });
+        let labels = labels.collect::<Result<_, ReadError>>()?;
+        Ok(LabelCounts { series: self.ids.len() as u64, labels })
+    }
+}
+
 /// Prometheus prefixes a string with its length, in one byte or four.
 fn stored_bytes(text: &str) -> u64 {
     text.len() as u64 + if text.len() < 255 { 1 } else { 4 }
@@ -238,6 +284,21 @@ impl RunningQuery<'_> {
         let (tenants, labels) = self.pipeline.context.split(matchers);
         self.read(count(&self.pipeline.context, tenants, labels, limit)).await
     }
+
+    /// See [`SeriesTally::by_label`].
+    pub(crate) async fn label_counts(
+        &self,
+        matchers: &[Matcher],
+        names: Option<Vec<String>>,
+        limit: usize,
+    ) -> Result<LabelCounts, QuerierError> {
+        let context = &self.pipeline.context;
+        let (tenants, labels) = context.split(matchers);
+        let tally = self.read(tally(context, tenants, labels)).await?.items;
+        let budget = context.slot.budget.clone();
+        let label = context.request.labels.tenant_label.clone();
+        Ok(self.compute(move || tally.by_label(names.as_deref(), &label, limit, &budget)).await??)
+    }
 }
 
 /// Counts the series whose tenants and stored labels match.
@@ -247,14 +308,24 @@ pub(crate) async fn count(
     matchers: Vec<Matcher>,
     limit: usize,
 ) -> Result<Found<Cardinality>, ReadError> {
+    let Found { items: tally, warnings } = tally(context, tenants, matchers).await?;
+    let budget = context.slot.budget.clone();
+    let items = context.compute(move || tally.top(limit, &budget)).await??;
+    Ok(Found { items, warnings })
+}
+
+async fn tally(
+    context: &ReadContext,
+    tenants: Vec<Matcher>,
+    matchers: Vec<Matcher>,
+) -> Result<Found<SeriesTally>, ReadError> {
     context.check_unrestricted()?;
     if matchers.len() > MATCHERS_MAX {
         return Err(ReadError::Limit(format!("the selector has over {MATCHERS_MAX} matchers")));
     }
     let tally = Arc::new(Mutex::new(SeriesTally { matchers, ..SeriesTally::default() }));
     let warnings = read_heads(context, &tenants, tally.clone()).await?;
-    let budget = context.slot.budget.clone();
-    let items = context.compute(move || tally.lock().top(limit, &budget)).await??;
+    let items = std::mem::take(&mut *tally.lock());
     Ok(Found { items, warnings })
 }
 

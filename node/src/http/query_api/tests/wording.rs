@@ -161,6 +161,11 @@ async fn formatting_and_parsing_are_bounded() {
             (&many, "the query has more than 1000 selectors"),
         ] {
             let (status, body) = posted(path, query).await;
+            // Grafana sends each panel's query there, so it has the limit of queries.
+            if path == "query_exemplars" && *query == long {
+                assert_eq!(status, StatusCode::NO_CONTENT);
+                continue;
+            }
             assert_eq!(status, StatusCode::BAD_REQUEST);
             assert!(body.contains(why), "{body}");
         }
