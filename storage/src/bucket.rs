@@ -39,6 +39,7 @@ use object_store::path::Path as ObjectPath;
 use ulid::Ulid;
 
 use crate::StorageError;
+use crate::objstore::FOLDER_OBJECT;
 
 pub use contents::{Inspected, StoredBlock, inspect_block, list_blocks};
 pub use deleted::plan::{Removal, RemovalRules, RemovalStep, Trash, TrashReason};
@@ -74,10 +75,10 @@ pub(crate) fn object_path(ulid: Ulid, name: &str) -> ObjectPath {
     ObjectPath::from(format!("{ulid}/{name}"))
 }
 
-/// The reverse of [`object_path`]; `None` for objects that belong to no block.
+/// The reverse of [`object_path`]; `None` for objects that are no file of a block.
 fn parse_object_path(path: &ObjectPath) -> Option<(Ulid, &str)> {
     let (ulid, name) = path.as_ref().split_once('/')?;
-    Some((Ulid::from_string(ulid).ok()?, name))
+    Some((Ulid::from_string(ulid).ok()?, name)).filter(|_| path.filename() != Some(FOLDER_OBJECT))
 }
 
 pub(crate) fn failed(

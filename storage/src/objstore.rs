@@ -245,6 +245,16 @@ impl ObjstoreConfig {
         }
     }
 
+    /// Whether files or variables name an identity. Otherwise the store looks for the machine's.
+    fn has_keys(&self, variables: &Variables) -> bool {
+        match &self.provider {
+            Provider::S3(s3) => s3.has_keys(&self.s3, variables),
+            Provider::Gcs { .. } => self.gcs.has_key(variables),
+            Provider::Azure { .. } => self.azure.has_login(),
+            Provider::Filesystem { .. } => false,
+        }
+    }
+
     /// Without the prefix.
     fn open_whole(&self, variables: &Variables) -> Result<Bucket, StorageError> {
         Ok(match &self.provider {

@@ -27,6 +27,7 @@ mod delivery;
 mod frames;
 mod losses;
 mod receiver;
+mod restarts;
 mod sender;
 mod silent;
 mod sink;
@@ -76,7 +77,7 @@ pub(super) fn command() -> Command {
         switch(Arg::new("keep-going").long("keep-going"))
             .help("Count the samples that the receiver refuses, and send the others"),
         switch(Arg::new("trust-receiver").long("trust-receiver"))
-            .help("Count accepted samples as stored, even if VictoriaMetrics may drop them"),
+            .help("Count accepted samples as stored, even if the receiver may drop them"),
         Arg::new("concurrency")
             .long("concurrency")
             .value_name("REQUESTS")
@@ -147,7 +148,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let start_ms = runtime.block_on(first_ms(&source, start_ms..end_ms, &bar))?;
     let file = StateFile::lock(target.prepare(path, &tenant)?)?;
     let state = match file.load(&request_of(arguments))? {
-        Some(state) if state.totals.samples > 0 => state,
+        Some(state) if state.totals.has_written() => state,
         unused => {
             let why = "no series has samples at these times: see --tenant, --match and --start";
             let start_ms = start_ms.ok_or_else(|| CliError::Failed(why.to_owned()))?;

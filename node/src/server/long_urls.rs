@@ -64,6 +64,11 @@ pub(super) fn take(request: &HttpRequest) {
     }
 }
 
+/// Whether later requests on this connection would lose their long URLs.
+pub(super) fn has_stopped(request: &HttpRequest) -> bool {
+    request.conn_data::<Rc<LongUrls>>().is_some_and(|urls| !urls.is_rewriting.get())
+}
+
 /// The parameters of a request's URL, still encoded; `None` if they are too long.
 pub(crate) fn query_of(request: &HttpRequest) -> Option<Cow<'_, str>> {
     if !request.headers().contains_key(HEADER) {

@@ -164,15 +164,18 @@ impl Opened {
     }
 }
 
-/// Has the client connect anew if this node is not ready, or a sender's connection is old.
+/// Has the client connect anew if this node is not ready, or the connection is old or has lost its
+/// rewriting of URLs.
 async fn close_if_due<B: MessageBody>(
     readiness: Option<Arc<Readiness>>,
     request: ServiceRequest,
     next: Next<B>,
 ) -> Result<ServiceResponse<B>, Error> {
     let is_old = request.conn_data::<Opened>().is_some_and(|it| it.0.elapsed() > Opened::AGE_MAX);
+    // A proxy shares its connections among clients.
+    let is_strict = long_urls::has_stopped(request.request());
     let mut response = next.call(request).await?;
-    if is_old || readiness.is_some_and(|readiness| readiness.check().is_err()) {
+    if is_old || is_strict || readiness.is_some_and(|readiness| readiness.check().is_err()) {
         response.response_mut().head_mut().set_connection_type(ConnectionType::Close);
     }
     Ok(response)

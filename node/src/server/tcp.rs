@@ -168,9 +168,10 @@ where
         .client_disconnect_timeout(DISCONNECT_TIMEOUT)
         .on_connect_ext(move |stream: &LenientStream<S>, data: &mut Extensions| {
             data.insert(Counted::new(&open));
-            data.insert(stream.long_urls());
             if is_write_port {
                 data.insert(Opened::now());
+            } else {
+                data.insert(stream.long_urls());
             }
             if let Some(certificate) = certificate(&stream.inner) {
                 data.insert(certificate);

@@ -24,6 +24,8 @@ const LAG_PAUSES_MAX: usize = 20;
 const LAG_PAUSE: Duration = Duration::from_millis(500);
 const CLOCK_SKEW_MS_MAX: i64 = 300_000;
 const SMALL_BYTES: usize = 100_000;
+/// Only objects below a ULID get the storage class. No reader looks for a block so deep.
+const BLOCK: &str = "block/00000000000000000000000000";
 
 /// What a step has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -248,13 +250,14 @@ impl<'a> Check<'a> {
 
     async fn upload_parts(&self) -> Result<(), Fault> {
         // A file of the size of a part goes in one request, which a proxy may limit on its own.
-        self.put("block/whole", content(self.part_bytes, 0), Need::Write).await?;
-        self.send_parts("block/large", &[self.part_bytes, 1_000]).await?;
+        self.put(&format!("{BLOCK}/whole"), content(self.part_bytes, 0), Need::Write).await?;
+        let large = format!("{BLOCK}/large");
+        self.send_parts(&large, &[self.part_bytes, 1_000]).await?;
         let mut uploads = self.uploads.lock().await;
         uploads.last_mut().expect("it has begun").complete().await.map_err(Need::Parts.fault())?;
         uploads.pop();
         let expected = [content(self.part_bytes, 0), content(1_000, 0)].concat();
-        let found = self.get("block/large", Need::Read).await?;
+        let found = self.get(&large, Need::Read).await?;
         unless(found.is_some_and(|it| it == expected), "its bytes differ", advice::CHANGED)
     }
 

@@ -72,6 +72,8 @@ fn object_paths_are_read_back() {
     let path = object_path(ulid(1), "chunks/000001");
     assert_eq!(parse_object_path(&path), Some((ulid(1), "chunks/000001")));
     assert_eq!(parse_object_path(&ObjectPath::from("debug/index")), None);
+    let folder = object_path(ulid(1), &format!("chunks/{FOLDER_OBJECT}"));
+    assert_eq!(parse_object_path(&folder), None);
 }
 
 async fn ship(bucket: &Bucket, files: &dyn Files, blocks: &LocalBlocks) {

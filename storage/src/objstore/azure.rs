@@ -105,6 +105,10 @@ impl AzureOptions {
         Ok((container, options))
     }
 
+    pub(super) fn has_login(&self) -> bool {
+        self.login != Login::Environment
+    }
+
     /// Takes account, address and credentials from a connection string.
     fn connect(&mut self, connection: &str) -> Result<(), &'static str> {
         let mut fields = BTreeMap::new();

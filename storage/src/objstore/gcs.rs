@@ -62,6 +62,10 @@ impl GcsOptions {
         Ok((bucket, GcsOptions { service_account, retries, http }))
     }
 
+    pub(super) fn has_key(&self, variables: &Variables) -> bool {
+        !self.service_account.reveal().is_empty() || variables.get(FILE_VARIABLE).is_some()
+    }
+
     pub(super) fn key_files(&self, variables: &Variables) -> Vec<String> {
         let of_key = variables.get(FILE_VARIABLE).map(str::to_owned);
         self.http.tls.paths().into_iter().chain(of_key).collect()

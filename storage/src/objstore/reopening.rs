@@ -43,6 +43,7 @@ struct Opened {
     config: ObjstoreConfig,
     store: Arc<dyn ObjectStore>,
     contents: Contents,
+    has_keys: bool,
     checked_at: Option<Instant>,
 }
 
@@ -56,7 +57,9 @@ impl Reopening {
         let contents = contents_of(config, file.as_ref(), variables);
         let bucket = config.open_whole(variables)?;
         let store = bucket.store.clone();
-        let open = Mutex::new(Opened { config: config.clone(), store, contents, checked_at: None });
+        let has_keys = config.has_keys(variables);
+        let config = config.clone();
+        let open = Mutex::new(Opened { config, store, contents, has_keys, checked_at: None });
         let shared = Shared { file, variables: variables.clone(), name: bucket.name.clone(), open };
         Ok(Bucket { store: Arc::new(Reopening(Arc::new(shared))), ..bucket })
     }
@@ -99,18 +102,14 @@ impl Shared {
     }
 
     fn reopen(&self, contents: Contents) {
-        let before = std::mem::replace(&mut self.open.lock().contents, contents.clone());
-        // Without its keys the store would look for a role, which is another identity.
-        let has_text = |file: &Option<Vec<u8>>| file.as_ref().is_some_and(|it| !it.is_empty());
-        let reopened = match before.iter().zip(&contents).any(|(a, b)| has_text(a) && !has_text(b))
-        {
-            true => Err(invalid("a file is missing or empty".to_owned())),
-            false => self.open_anew(&contents),
-        };
+        let reopened = self.open_anew(&contents);
+        self.open.lock().contents = contents;
         match reopened {
             Ok((config, store)) => {
                 tracing::info!(bucket = self.name, "the credentials were read again");
+                let has_keys = config.has_keys(&self.variables);
                 let mut open = self.open.lock();
+                open.has_keys = has_keys;
                 open.config = config;
                 open.store = store;
             }
@@ -127,6 +126,12 @@ impl Shared {
             Some(Some(yaml)) => ObjstoreConfig::parse(&String::from_utf8_lossy(yaml))?,
             Some(None) | None => earlier.clone(),
         };
+        let had_keys = self.open.lock().has_keys;
+        if had_keys && !config.has_keys(&self.variables) {
+            let why = "the keys are gone from the bucket file or the AWS profile. To use the role \
+                       of this machine, restart the node";
+            return Err(invalid(why.to_owned()));
+        }
         if !config.is_directory() && config.prefix == earlier.prefix {
             let bucket = config.open_whole(&self.variables)?;
             if bucket.name == self.name {

@@ -212,6 +212,10 @@ impl S3Config {
         options.http.tls.paths().into_iter().chain(profiles).collect()
     }
 
+    pub(super) fn has_keys(&self, options: &S3Options, variables: &Variables) -> bool {
+        options.chain.has_keys(self, variables)
+    }
+
     fn retry(&self) -> RetryConfig {
         retry(self.max_retries)
     }

@@ -79,7 +79,8 @@ impl<T: Send + Sync + 'static> CredentialProvider for Lasting<T> {
             // The error may quote the request with its token.
             if last.retry_at.replace(Instant::now() + RETRY_AFTER).is_none() {
                 tracing::warn!(
-                    "the bucket's credentials cannot be refreshed, and expire in minutes"
+                    "the service that issues the bucket's temporary credentials fails or is slow; \
+                     the current ones expire within five minutes"
                 );
             }
         }

@@ -53,6 +53,8 @@ fn a_directory_passes_and_keeps_only_what_it_had() {
     let yaml = bucket_yaml(folder.path());
     run(&yaml, &["ls"]).unwrap();
     assert_passes(&yaml);
+    let said = check(&bucket_yaml(&folder.path().join("typo/bucket"))).unwrap();
+    assert!(said.contains("all that granary needs"), "{said}");
     assert_eq!(names_in(folder.path()).len(), 2);
 }
 

@@ -275,6 +275,16 @@ fn an_export_without_some_nodes_says_so() {
     let (mut cluster, _) = start(ClusterPlan::of(3).flag("--receive.replication-factor=1"));
     cluster.nodes[2].kill();
     let target = cluster.folder().join("out");
+    let mut command = granary();
+    command.args(["export", "--tenant=a", &format!("--node=http://{}", cluster.nodes[0].at.http)]);
+    let log = cluster.folder().join("export.log");
+    let waiting = tests::process::Process::start("export", command.arg(&target), &log);
+    let first = wait_for("a line", LIMIT, || {
+        let said = fs::read_to_string(&log).unwrap_or_default();
+        said.split_once('\n').map(|(line, _)| line.to_owned()).ok_or(said)
+    });
+    assert!(first.contains("waiting: ") && first.contains("--allow-incomplete"), "{first}");
+    drop(waiting);
     let said = export(&cluster.nodes[0], &target, &["--allow-incomplete"]).unwrap();
     assert!(said.contains("warning: the export may be incomplete"), "{said}");
 }

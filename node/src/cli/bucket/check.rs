@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use clap::{Arg, ArgMatches, Command};
 use storage::bucket::check::{Check, Outcome};
+use storage::objstore::Provider;
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -41,6 +42,15 @@ pub(super) fn text_of(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<Str
         .ok_or_else(|| CliError::Usage(format!("--{PART_SIZE} must be from 5MiB to 128MiB")))?;
     let (config, origin) = bucket_config(arguments)?;
     config.warnings().iter().for_each(|text| eprintln!("warning: {}", printable(text)));
+    let missing = match &config.provider {
+        Provider::Filesystem { directory } => Vec::from_iter(
+            directory.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()),
+        ),
+        _ => Vec::new(),
+    };
+    if !missing.is_empty() {
+        eprintln!("warning: the directory does not exist. A node would create it: is it mounted?");
+    }
     // As a node does, this creates a missing directory or Azure container.
     let bucket = config.open().map_err(|error| CliError::Usage(format!("{origin}: {error}")))?;
     let id = format!("{:x}-{:x}", now_ms(), std::process::id());
@@ -67,6 +77,8 @@ pub(super) fn text_of(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<Str
         tell("clean up", cleaned);
         finished
     });
+    // This removes only empty directories.
+    let _ = missing.iter().try_for_each(std::fs::remove_dir);
     warn(&bucket);
     match (is_finished, failures.get()) {
         (None, _) => Err(CliError::Failed("the check was interrupted".to_owned())),

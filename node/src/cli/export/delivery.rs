@@ -19,6 +19,8 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
 /// Requests shrink no further, unless one is refused as too large.
 const SAMPLES_MIN: usize = 100;
+const LACKS: &str = "samples were refused, or are in doubt. Change the receiver's limits, or count \
+    them and go on with --keep-going";
 
 /// Consecutive samples of one series.
 #[derive(Clone, Copy)]
@@ -34,6 +36,7 @@ pub(super) enum Reply {
     /// Something is wrong with some of the samples.
     Refused {
         why: String,
+        /// Whether they come too late: a repeat of stored samples gets this response too.
         is_out_of_order: bool,
     },
     Throttled {
@@ -65,11 +68,13 @@ pub(super) struct Request<'a> {
     runs: Vec<Run<'a>>,
     /// Whether an earlier attempt may have stored it.
     is_repeated: bool,
+    /// Whether it is a part of a request that was refused.
+    was_refused: bool,
     /// The size of the request that it is the first half of, if that may have been too large.
     halved_from: Option<usize>,
 }
 
-/// What became of a request. The runs of each series are in order.
+/// What became of a request.
 #[derive(Default)]
 pub(super) struct Delivered<'a> {
     pub settled: Vec<(Run<'a>, Fate)>,
@@ -99,7 +104,7 @@ pub(super) struct Delivery<R> {
 
 impl<'a> Request<'a> {
     pub(super) fn new(runs: Vec<Run<'a>>, is_repeated: bool) -> Request<'a> {
-        Request { runs, is_repeated, halved_from: None }
+        Request { runs, is_repeated, was_refused: false, halved_from: None }
     }
 
     fn samples(&self) -> usize {
@@ -113,11 +118,20 @@ impl<'a> Request<'a> {
             self.runs = vec![Run { labels, samples: first }, Run { labels, samples: later }];
         }
         let later = self.runs.split_off(self.runs.len() / 2);
-        [Request::new(later, self.is_repeated), Request { halved_from, ..self }]
+        [Request { runs: later, halved_from: None, ..self }, Request { halved_from, ..self }]
     }
 
     fn with_fate(&self, fate: &Fate) -> Vec<(Run<'a>, Fate)> {
         self.runs.iter().map(|run| (*run, fate.clone())).collect()
+    }
+}
+
+impl<'a> Delivered<'a> {
+    /// The next run goes on after a series' last settled sample, so none may follow an open one.
+    fn reopen_after(&mut self, open: Run<'a>) {
+        let first_ms = |run: &Run<'_>| run.samples.first().map(|(time_ms, _)| *time_ms);
+        self.settled
+            .retain(|(run, _)| run.labels != open.labels || first_ms(run) < first_ms(&open));
     }
 }
 
@@ -146,6 +160,10 @@ impl<R: Receiver> Delivery<R> {
     ) -> Delivered<'a> {
         let mut delivered = Delivered::default();
         let mut stack = vec![request];
+        // Refused series of which the receiver has the last sample, from us or another sender.
+        let mut suspects = Vec::new();
+        // Whether some series shows that no earlier attempt was stored, or that others write too.
+        let mut is_contradicted = false;
         self.decided_at.set(Instant::now());
         while let Some(mut request) = stack.pop() {
             let samples = request.samples();
@@ -156,21 +174,30 @@ impl<R: Receiver> Delivery<R> {
             let reply = self.insist(&mut request, waiting).await;
             let is_conflict = matches!(reply, Reply::Refused { is_out_of_order: true, .. });
             let fate = match reply {
-                Reply::Accepted => Fate::Stored,
+                Reply::Accepted => {
+                    is_contradicted |=
+                        request.was_refused && request.runs.iter().any(|it| it.samples.len() > 1);
+                    Fate::Stored
+                }
                 Reply::TooLarge(_) if samples > 1 => {
                     stack.extend(request.halves(Some(samples)));
                     continue;
                 }
                 Reply::Refused { .. } if request.runs.len() > 1 => {
                     request.is_repeated |= !is_conflict;
+                    request.was_refused = true;
                     stack.extend(request.halves(None));
                     continue;
                 }
-                Reply::Refused { why, .. } if is_conflict && request.is_repeated => {
-                    match self.has_last_sample(request.runs[0], waiting).await {
-                        true => Fate::Stored,
-                        false => Fate::Uncertain(why),
+                Reply::Refused { why, .. }
+                    if is_conflict && (request.is_repeated || request.was_refused) =>
+                {
+                    if self.has_last_sample(request.runs[0], waiting).await {
+                        suspects.push((request, why));
+                        continue;
                     }
+                    is_contradicted = true;
+                    if request.is_repeated { Fate::Uncertain(why) } else { Fate::Refused(why) }
                 }
                 Reply::TooLarge(why) | Reply::Refused { why, .. } => Fate::Refused(why),
                 Reply::Throttled { why, .. } | Reply::Failed { why, .. } | Reply::Unusable(why) => {
@@ -181,19 +208,31 @@ impl<R: Receiver> Delivery<R> {
                 }
             };
             if fate != Fate::Stored && !self.keeps_going {
-                let why = "the receiver has refused samples. Change its limits, or count the \
-                           refusals and go on with --keep-going";
                 let at = request.with_fate(&fate);
-                delivered.stop = Some(Stop { why: why.to_owned(), at, is_conflict });
+                delivered.stop = Some(Stop { why: LACKS.to_owned(), at, is_conflict });
                 break;
             }
             delivered.settled.extend(request.with_fate(&fate));
         }
+        let is_whole = delivered.stop.is_none();
+        let mut open = Vec::new();
+        for (request, why) in suspects {
+            match is_whole && request.is_repeated && !is_contradicted {
+                true => delivered.settled.push((request.runs[0], Fate::Stored)),
+                false => open.push((request.runs[0], Fate::Uncertain(why))),
+            }
+        }
+        if is_whole && (self.keeps_going || open.is_empty()) {
+            delivered.settled.append(&mut open);
+            return delivered;
+        }
+        open.iter().for_each(|(run, _)| delivered.reopen_after(*run));
+        delivered.stop.get_or_insert(Stop { why: LACKS.to_owned(), at: open, is_conflict: true });
         delivered
     }
 
     /// Prometheus and Mimir refuse a sample before their newest one, but accept that one again. So
-    /// these two responses show that an earlier attempt has arrived.
+    /// two responses show whether their newest sample is the last one of the run.
     async fn has_last_sample(&self, run: Run<'_>, waiting: &dyn Fn(&str)) -> bool {
         let Some(last_two) = run.samples.last_chunk::<2>() else { return false };
         let [mut both, mut last] = [&last_two[..], &last_two[1..]]

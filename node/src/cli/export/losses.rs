@@ -14,7 +14,8 @@ const CAUSES_MAX: usize = 20;
 /// Series that are named for a cause.
 const SERIES_MAX: usize = 20;
 const SERIES_CHARS_MAX: usize = 1_000;
-/// A receiver's texts for one cause begin alike, and go on with a series or a time.
+/// A receiver's texts for one cause begin alike, and go on with a series or a time. Those of
+/// granary differ only in the limit that they name.
 const KEY_LETTERS: usize = 50;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,7 +77,9 @@ impl Losses {
     fn entry(&mut self, kind: Kind, why: &str) -> &mut Loss {
         let letters =
             String::from_iter(why.chars().filter(|c| c.is_alphabetic()).take(KEY_LETTERS));
-        let mut key = format!("{kind:?} {letters}");
+        let mut words = why.split(|c: char| !c.is_alphanumeric() && c != '_');
+        let limit = words.rfind(|word| word.starts_with("max_")).unwrap_or_default();
+        let mut key = format!("{kind:?} {letters} {limit}");
         let mut why = why;
         if self.0.len() >= CAUSES_MAX && !self.0.contains_key(&key) {
             key = format!("{kind:?}");

@@ -28,12 +28,18 @@ const METRICS_BYTES_MAX: usize = 16 << 20;
 const VICTORIA_HEADER: &str = "x-server-hostname";
 /// VictoriaMetrics, Mimir and Cortex refuse a large request with 400 and one of these texts.
 const TOO_LARGE: [&str; 3] = ["maxinsertrequestsize", "max write message size", "larger than max"];
+const TOO_LATE: [&str; 3] = ["out of order", "too old", "out of bounds"];
+/// The HA tracker of Mimir and Cortex drops a request with 202 and this text.
+const NOT_ELECTED: &str = "rejecting sample";
+/// On its routes for other formats, VictoriaMetrics accepts a request that it cannot parse.
+const VICTORIA_ROUTES: [&str; 3] = ["/api/v1/write", "/api/v1/push", "/prometheus"];
 
 pub(super) struct HttpReceiver {
     http: Http,
     url: Url,
     now_ms: fn() -> i64,
     is_victoria: Cell<bool>,
+    suits_victoria: bool,
 }
 
 impl HttpReceiver {
@@ -46,7 +52,11 @@ impl HttpReceiver {
         let flag = "target.http.config.file";
         let login = text(flag).map(|path| (flag, Path::new(path)));
         let http = client_for(naming(text("target-tenant"))?, login)?;
-        Ok(HttpReceiver { http, url, now_ms, is_victoria: Cell::new(false) })
+        let path = url.path().trim_end_matches('/');
+        let suits_victoria = VICTORIA_ROUTES.iter().any(|route| path.ends_with(route))
+            && !path.contains("/import/")
+            || arguments.get_flag("trust-receiver");
+        Ok(HttpReceiver { http, url, now_ms, is_victoria: Cell::new(false), suits_victoria })
     }
 
     /// Known after the first response.
@@ -90,6 +100,11 @@ impl Receiver for HttpReceiver {
         let status = response.status().as_u16();
         let headers = response.headers().clone();
         self.is_victoria.set(self.is_victoria() || headers.contains_key(VICTORIA_HEADER));
+        if self.is_victoria() && !self.suits_victoria {
+            let why = "VictoriaMetrics accepts remote write at /api/v1/write. If a proxy leads \
+                       this URL there, give --trust-receiver";
+            return Reply::Unusable(why.to_owned());
+        }
         judge(status, &headers, &read_error_text(response).await, (self.now_ms)())
     }
 }
@@ -143,12 +158,20 @@ fn judge(status: u16, headers: &HeaderMap, body: &str, now_ms: i64) -> Reply {
             "{why} comes with a web page, such as a login form: check the URL and \
              --target.http.config.file"
         )),
+        202 if words.contains(NOT_ELECTED) => Reply::Unusable(format!(
+            "{why}. Its HA tracker drops these series: export without --keep-replicas"
+        )),
         200..300 => Reply::Accepted,
         300..400 => Reply::Unusable(format!("{why} redirects to {:.200}", header(LOCATION))),
         413 => Reply::TooLarge(why),
         400 if TOO_LARGE.iter().any(|it| words.contains(it)) => Reply::TooLarge(why),
-        400 | 409 | 422 => Reply::Refused { why, is_out_of_order: words.contains("out of order") },
+        400 | 409 | 422 => {
+            Reply::Refused { why, is_out_of_order: TOO_LATE.iter().any(|it| words.contains(it)) }
+        }
         429 => Reply::Throttled { why, wait },
+        500 if words.contains("native histograms are disabled") => Reply::Unusable(format!(
+            "{why}. Enable them in the receiver, or give --drop-native-histograms"
+        )),
         408 | 500.. => Reply::Failed { why, wait, was_sent: true },
         401 | 403 => {
             Reply::Unusable(format!("{why}; see --target.http.config.file and --target-tenant"))
@@ -175,6 +198,8 @@ mod tests {
             (204, "", "Accepted"),
             (200, "{}", "Accepted"),
             (200, "<!DOCTYPE html><title>Sign in</title>", "Unusable"),
+            (202, "", "Accepted"),
+            (202, "replicas did not match, rejecting sample: replica=a, elected=b", "Unusable"),
             (302, "", "Unusable"),
             (404, "", "Unusable"),
             (413, "<html>", "TooLarge"),
@@ -182,7 +207,9 @@ mod tests {
             (400, "label value too large", "is_out_of_order: false"),
             (400, "(err-mimir-sample-out-of-order)", "is_out_of_order: true"),
             (409, "add 1 samples: out of order sample", "is_out_of_order: true"),
+            (409, "add 1 samples: too old sample", "is_out_of_order: true"),
             (429, "out of order", "Throttled"),
+            (500, "native histograms are disabled", "Unusable"),
             (503, "", "was_sent: true"),
         ] {
             let reply = format!("{:?}", judge(status, &HeaderMap::new(), body, 0));

@@ -13,14 +13,17 @@ use proto::{Labels, SeriesId};
 use reqwest::Url;
 use storage::chunk::Value;
 use tokio::sync::Mutex;
+use tokio::time::Instant;
 
 use super::delivery::{Delivered, Delivery, Fate, Request, Run, Stop};
 use super::frames::Frames;
 use super::losses::{Kind, Losses};
 use super::receiver::HttpReceiver;
+use super::restarts::Restarts;
 use super::silent::{self, SilentLimits};
-use super::sink::{Fit, note_deltas};
+use super::sink::{Fit, LENGTH_MS_MAX, note_deltas};
 use super::state::{Piece, State, StateFile, Totals};
+use crate::backfill::date;
 use crate::cli::CliError;
 use crate::cli::progress::Bar;
 
@@ -46,6 +49,8 @@ pub(super) struct Sender {
     limits: Option<SilentLimits>,
     /// What samples beyond those limits count as.
     beyond_limits: Kind,
+    stops_at_retention: bool,
+    restarts: Restarts,
     now_ms: fn() -> i64,
     /// Held during a round.
     round_lock: Rc<Mutex<()>>,
@@ -147,6 +152,8 @@ impl Sender {
             refused: BTreeSet::new(),
             limits: None,
             beyond_limits: if is_trusted { Kind::Risky } else { Kind::Uncertain },
+            stops_at_retention: !keeps_going && !is_trusted,
+            restarts: Restarts::default(),
             now_ms,
             round_lock: Rc::default(),
             stopped_at: Vec::new(),
@@ -216,17 +223,28 @@ impl Sender {
             state.unconfirmed = Some(repeated.max(samples as u64));
             file.save(state).map_err(|error| error.to_string())?;
         }
+        let began = Instant::now();
+        let stored = state.totals.samples;
         let done = state.done();
         let waiting = |why: &str| bar.show_wait(done, &format!("waiting for the receiver: {why}"));
         let all = stream::iter(round.runs())
             .map(|runs| self.delivery.deliver(Request::new(runs, repeated > 0), &waiting));
         let all: Vec<Delivered<'_>> = all.buffer_unordered(self.concurrency).collect().await;
-        self.concurrency = match self.delivery.has_waited.take() {
+        let has_waited = self.delivery.has_waited.take();
+        self.concurrency = match has_waited {
             true => self.concurrency.div_ceil(2),
             false => self.concurrency_max.min(self.concurrency + 1),
         };
         let settled = Vec::from_iter(all.iter().flat_map(|it| &it.settled));
-        self.account(&settled, &mut state.totals, bar).await;
+        let accounted = self.account(&settled, state, bar).await;
+        if accounted.is_err() {
+            state.unconfirmed = Some(repeated).filter(|samples| *samples > 0);
+            return file.save(state).map_err(|error| error.to_string()).and(accounted);
+        }
+        self.restarts.add_round(began, Instant::now(), state.totals.samples - stored);
+        if has_waited && self.delivery.receiver.is_victoria() {
+            self.account_for_restart(state).await;
+        }
         if self.delivery.receiver.is_victoria() && (self.delivery.has_resent.get() || repeated > 0)
         {
             state.totals.caveats.insert(RESENT.to_owned());
@@ -251,8 +269,9 @@ impl Sender {
         state: &mut State,
     ) {
         for (run, _) in settled {
-            let last = run.samples.last().map(|(time_ms, _)| (key_of(run.labels), *time_ms));
-            state.piece().settled.extend(last);
+            let Some((last_ms, _)) = run.samples.last() else { continue };
+            let until_ms = state.piece().settled.entry(key_of(run.labels)).or_insert(*last_ms);
+            *until_ms = (*until_ms).max(*last_ms);
         }
         let at = stops.iter().flat_map(|stop| &stop.at);
         let at = at.map(|(run, fate)| (run.labels.clone(), times_of(*run), fate.clone()));
@@ -262,20 +281,39 @@ impl Sender {
         }
     }
 
-    async fn account(&mut self, settled: &[&(Run<'_>, Fate)], totals: &mut Totals, bar: &Bar) {
-        if settled.is_empty() {
-            return;
-        }
+    /// Fails if the receiver has dropped the samples for their age.
+    async fn account(
+        &mut self,
+        settled: &[&(Run<'_>, Fate)],
+        state: &mut State,
+        bar: &Bar,
+    ) -> Result<(), String> {
+        let firsts = settled.iter().filter_map(|(run, _)| run.samples.first());
+        let Some(oldest_ms) = firsts.map(|(time_ms, _)| *time_ms).min() else { return Ok(()) };
         let receiver = &self.delivery.receiver;
         let limits = match self.limits.take() {
             Some(limits) => limits,
-            None if receiver.is_victoria() => {
-                SilentLimits::of_victoria(&receiver.metrics().await.unwrap_or_default())
+            None => {
+                let metrics = receiver.metrics().await.unwrap_or_default();
+                self.restarts.observe(&metrics);
+                match receiver.is_victoria() {
+                    true => SilentLimits::of_victoria(&metrics),
+                    false => SilentLimits::of_other(&metrics),
+                }
             }
-            None => SilentLimits::of_unknown(),
         };
-        let earlier = totals.losses.clone();
         let now_ms = (self.now_ms)();
+        limits
+            .refusal_of(oldest_ms, now_ms)
+            .filter(|_| self.stops_at_retention)
+            .map_or(Ok(()), Err)?;
+        if limits.is_storage {
+            // It accepts samples in any order of time.
+            state.allow_length(LENGTH_MS_MAX);
+        }
+        let totals = &mut state.totals;
+        totals.caveats.extend(limits.caveat());
+        let earlier = totals.losses.clone();
         for (run, fate) in settled {
             if *fate == Fate::Stored {
                 totals.samples += limits.sift(*run, now_ms, self.beyond_limits, &mut totals.losses);
@@ -290,6 +328,27 @@ impl Sender {
         // A long export may not be worth finishing.
         totals.losses.new_causes(&earlier).for_each(|why| bar.line(&format!("warning: {why}")));
         self.limits = Some(limits);
+        Ok(())
+    }
+
+    async fn account_for_restart(&mut self, state: &mut State) {
+        let metrics = self.delivery.receiver.metrics().await.unwrap_or_default();
+        let samples = self.restarts.observe(&metrics);
+        let why = format!(
+            "VictoriaMetrics has stopped, and a crash loses what it has just accepted. The export \
+             was in the times before {}",
+            date(state.piece().end_ms)
+        );
+        self.withdraw(samples, &why, &mut state.totals);
+    }
+
+    /// For samples that have counted as stored.
+    fn withdraw(&self, samples: u64, why: &str, totals: &mut Totals) {
+        let samples = samples.min(totals.samples);
+        if samples > 0 {
+            totals.losses.add_unnamed(self.beyond_limits, why, samples);
+            totals.samples -= if self.beyond_limits == Kind::Risky { 0 } else { samples };
+        }
     }
 
     /// VictoriaMetrics shows only in its metrics that it has dropped new series.
@@ -300,11 +359,7 @@ impl Sender {
             return;
         }
         tokio::time::sleep(METRICS_CACHE).await;
-        let dropped = dropped().await.unwrap_or(0).min(totals.samples);
-        if dropped > 0 {
-            totals.losses.add_unnamed(self.beyond_limits, silent::OVER_SERIES_LIMIT, dropped);
-            totals.samples -= if self.beyond_limits == Kind::Risky { 0 } else { dropped };
-        }
+        self.withdraw(dropped().await.unwrap_or(0), silent::OVER_SERIES_LIMIT, totals);
     }
 
     /// Adds the samples at which the export has stopped, for its report.

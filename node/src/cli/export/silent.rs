@@ -7,6 +7,7 @@ use storage::chunk::Value;
 
 use super::delivery::Run;
 use super::losses::{Kind, Losses};
+use crate::backfill::date;
 use crate::cli::notation::is_plain;
 
 /// VictoriaMetrics' month.
@@ -15,12 +16,17 @@ const NAN: &str = "VictoriaMetrics drops NaN";
 const ODD_NAME: &str = "Prometheus 2 drops series with dots or other such characters in a name";
 pub(super) const OVER_SERIES_LIMIT: &str = "VictoriaMetrics has dropped so many since its start, \
     for its limits of new series (-storage.maxHourlySeries, -storage.maxDailySeries)";
+const UNSEEN: &str = "this URL does not show the limits of VictoriaMetrics' storage, which drops \
+    samples without an error. Check its -retentionPeriod, -storage.maxHourlySeries and \
+    -storage.maxDailySeries";
 
-/// The limits of VictoriaMetrics. Zero is no limit.
+/// The limits of VictoriaMetrics, and any receiver's retention. Zero is no limit on labels.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct SilentLimits {
     /// Whether they apply to this receiver.
     is_victoria: bool,
+    /// Whether the receiver is the storage itself, and not vminsert, vmagent or a proxy.
+    pub is_storage: bool,
     labels: usize,
     name_bytes: usize,
     value_bytes: usize,
@@ -29,9 +35,17 @@ pub(super) struct SilentLimits {
 }
 
 impl SilentLimits {
-    /// The defaults, for a receiver that may be something else.
-    pub(super) fn of_unknown() -> SilentLimits {
-        SilentLimits { is_victoria: false, ..SilentLimits::of_victoria("") }
+    /// For other receivers, these limits are only a reason to warn. Prometheus shows its retention.
+    pub(super) fn of_other(metrics: &str) -> SilentLimits {
+        let seconds = gauge(metrics, "prometheus_tsdb_retention_limit_seconds");
+        let seconds = seconds.filter(|seconds| *seconds > 0.0).unwrap_or(f64::MAX);
+        SilentLimits {
+            is_victoria: false,
+            retention_ms: (seconds * 1_000.0) as i64,
+            too_old: "Prometheus deletes what is older than its --storage.tsdb.retention.time"
+                .to_owned(),
+            ..SilentLimits::of_victoria("")
+        }
     }
 
     /// A flag that its metrics lack is assumed to have its default.
@@ -42,11 +56,12 @@ impl SilentLimits {
                 format!("VictoriaMetrics drops what is older than its -retentionPeriod={text}")
             }
             None => "VictoriaMetrics drops what is older than its -retentionPeriod, by default a \
-                     month. If it is long enough, give --trust-receiver"
+                     month"
                 .to_owned(),
         };
         SilentLimits {
             is_victoria: true,
+            is_storage: retention.is_some(),
             labels: number(metrics, "maxLabelsPerTimeseries").unwrap_or(40),
             name_bytes: number(metrics, "maxLabelNameLen").unwrap_or(256),
             value_bytes: number(metrics, "maxLabelValueLen").unwrap_or(4_096),
@@ -55,23 +70,45 @@ impl SilentLimits {
         }
     }
 
+    /// Why an export should not go on from this time, if so.
+    pub(super) fn refusal_of(&self, time_ms: i64, now_ms: i64) -> Option<String> {
+        let is_assumed = self.caveat().is_some();
+        let remedy = if is_assumed { "If it is longer, give --trust-receiver" } else { "Raise it" };
+        (time_ms < now_ms.saturating_sub(self.retention_ms)).then(|| {
+            format!(
+                "{}, and the export is at {}. {remedy}. Otherwise give a later --start, or count \
+                 those samples with --keep-going",
+                self.too_old,
+                date(time_ms)
+            )
+        })
+    }
+
+    /// What the report cannot know.
+    pub(super) fn caveat(&self) -> Option<String> {
+        (self.is_victoria && !self.is_storage).then(|| UNSEEN.to_owned())
+    }
+
     /// Records the accepted samples that may be dropped. Returns how many count as stored.
     pub(super) fn sift(&self, run: Run<'_>, now_ms: i64, kind: Kind, losses: &mut Losses) -> u64 {
         let Run { labels, samples } = run;
-        let kind = if self.is_victoria { kind } else { Kind::Risky };
         let mut dropped = 0;
+        let mut add = |kind, why: &str, times_ms: &mut dyn Iterator<Item = i64>| {
+            let count = losses.add(kind, why, labels, times_ms);
+            dropped += if kind == Kind::Risky { 0 } else { count };
+        };
+        let oldest_ms = now_ms.saturating_sub(self.retention_ms);
+        let (old, rest) = samples.split_at(samples.partition_point(|it| it.0 < oldest_ms));
+        add(kind, &self.too_old, &mut old.iter().map(|it| it.0));
+        let kind = if self.is_victoria { kind } else { Kind::Risky };
         if let Some(why) = self.excess(labels) {
-            dropped += losses.add(kind, &why, labels, samples.iter().map(|it| it.0));
+            add(kind, &why, &mut rest.iter().map(|it| it.0));
         } else if self.is_victoria {
-            let oldest_ms = now_ms.saturating_sub(self.retention_ms);
-            let (old, rest) = samples.split_at(samples.partition_point(|it| it.0 < oldest_ms));
-            dropped += losses.add(kind, &self.too_old, labels, old.iter().map(|it| it.0));
-            let nans = rest.iter().filter(|(_, value)| is_plain_nan(value));
-            dropped += losses.add(kind, NAN, labels, nans.map(|it| it.0));
+            add(kind, NAN, &mut rest.iter().filter(|it| is_plain_nan(&it.1)).map(|it| it.0));
         } else if !has_plain_names(labels) {
-            losses.add(kind, ODD_NAME, labels, samples.iter().map(|it| it.0));
+            add(kind, ODD_NAME, &mut rest.iter().map(|it| it.0));
         }
-        samples.len() as u64 - if kind == Kind::Risky { 0 } else { dropped }
+        samples.len() as u64 - dropped
     }
 
     fn excess(&self, labels: &Labels) -> Option<String> {
@@ -107,6 +144,11 @@ fn flag<'m>(metrics: &'m str, name: &str) -> Option<&'m str> {
 
 fn number(metrics: &str, name: &str) -> Option<usize> {
     flag(metrics, name)?.parse().ok()
+}
+
+/// The value of a metric without labels.
+pub(super) fn gauge(metrics: &str, name: &str) -> Option<f64> {
+    metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
 /// A number without a unit means months.
@@ -157,7 +199,11 @@ vm_daily_series_limit_rows_dropped_total 7
     #[test]
     fn only_the_limits_of_this_receiver_make_samples_uncertain() {
         let long = "n".repeat(257);
-        let unknown = SilentLimits::of_unknown();
+        let unknown = SilentLimits::of_other("");
+        let prometheus =
+            SilentLimits::of_other("prometheus_tsdb_retention_limit_seconds 1.296e+06");
+        assert_eq!(sifted(&prometheus, &["a"]), [3, 1, 0]);
+        assert!(prometheus.refusal_of(0, 63 * DAY_MS).is_some_and(|it| it.contains("Raise it")));
         let by_default = SilentLimits::of_victoria("");
         let by_flags = SilentLimits::of_victoria(METRICS);
         assert_eq!(sifted(&unknown, &["a"]), [4, 0, 0]);
@@ -167,6 +213,9 @@ vm_daily_series_limit_rows_dropped_total 7
         assert_eq!(sifted(&by_default, &[&long]), [0, 4, 0]);
         assert_eq!(sifted(&by_flags, &["a", "b"]), [3, 1, 0]);
         assert_eq!(sifted(&by_flags, &["a", "b", "c"]), [0, 4, 0]);
+        let all = [&unknown, &by_default, &by_flags];
+        assert_eq!(all.map(|it| it.refusal_of(0, 63 * DAY_MS).is_some()), [false, true, false]);
+        assert_eq!(all.map(|it| it.caveat().is_some()), [false, true, false]);
         assert_eq!([METRICS, ""].map(over_series_limit), [Some(7), None]);
         assert_eq!(["2", "2M", "62d"].map(period_ms), [Some(62 * DAY_MS); 3]);
     }

@@ -25,6 +25,7 @@ use crate::cli::progress::Bar;
 use crate::cli::remote::url_of;
 use crate::cli::{CliError, notation};
 
+pub(super) const LENGTH_MS_MAX: i64 = 256 * HOUR_MS;
 const STATE_FILE: &str = "export.json";
 const SHOWN_EVERY_SERIES: u64 = 256;
 /// The flags that apply only to some formats.
@@ -90,7 +91,7 @@ impl Target {
     /// The shortest and the longest time of a whole piece.
     pub(super) fn lengths_ms(&self) -> RangeInclusive<i64> {
         match self {
-            Target::Blocks(_) | Target::Text(_) => 2 * HOUR_MS..=256 * HOUR_MS,
+            Target::Blocks(_) | Target::Text(_) => 2 * HOUR_MS..=LENGTH_MS_MAX,
             // Prometheus and Mimir refuse samples that are an hour older than their newest one.
             Target::Receiver(_) => HOUR_MS / 2..=HOUR_MS / 2,
         }

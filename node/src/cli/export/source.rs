@@ -51,7 +51,7 @@ pub(super) struct Read {
 pub(super) struct Source<'a> {
     arguments: &'a ArgMatches,
     tenant: TenantName,
-    selectors: Vec<(String, Vec<Matcher>)>,
+    selectors: Vec<Vec<Matcher>>,
     /// Until then, a node that cannot be reached is probably a typo.
     has_responded: Cell<bool>,
     has_skipped_warning: Cell<bool>,
@@ -63,8 +63,7 @@ impl<'a> Source<'a> {
         tenant: TenantName,
         texts: Vec<String>,
     ) -> Result<Source<'a>, CliError> {
-        let each =
-            texts.into_iter().map(|it| notation::matchers_of("--match", &it).map(|m| (it, m)));
+        let each = texts.iter().map(|text| notation::matchers_of("--match", text));
         let selectors = each.collect::<Result<_, _>>()?;
         Ok(Source {
             arguments,
@@ -121,8 +120,13 @@ impl<'a> Source<'a> {
         let mut question = self.question(&["label", METRIC_NAME, "values"])?;
         question = question.with("start", &seconds(times.start));
         question = question.with("end", &seconds(times.end - 1)).with("limit", &limit.to_string());
-        for (text, _) in &self.selectors {
-            question = question.with("match[]", text);
+        for matchers in &self.selectors {
+            let mut matchers = matchers.clone();
+            // With only a tenant matcher, the head would respond whatever the times are.
+            if matchers.iter().all(|it| it.name() != METRIC_NAME) {
+                matchers.extend(Matcher::new(METRIC_NAME, MatchOp::Regex, ".+"));
+            }
+            question = question.with("match[]", &notation::selector(&matchers));
         }
         let (_, body) = self.fetch(&question).await?;
         serde_json::from_slice(&body)
@@ -183,7 +187,7 @@ impl<'a> Source<'a> {
             name: METRIC_NAME.to_owned(),
             value: notation::any_metric(names),
         });
-        let queries = self.selectors.iter().map(|(_, matchers)| Query {
+        let queries = self.selectors.iter().map(|matchers| Query {
             start_timestamp_ms: piece.start_ms,
             end_timestamp_ms: piece.end_ms - 1,
             matchers: matchers.iter().map(matcher_of).chain(metrics.clone()).collect(),

@@ -66,6 +66,11 @@ impl Totals {
         self.dropped_histograms += other.dropped_histograms;
     }
 
+    /// Whether the target may have any of the samples.
+    pub(super) fn has_written(&self) -> bool {
+        self.samples + self.losses.samples(Kind::Uncertain) > 0
+    }
+
     /// The samples that were refused, and those in doubt.
     fn lacking(&self) -> [u64; 2] {
         [Kind::Refused, Kind::Uncertain].map(|kind| self.losses.samples(kind))
@@ -148,6 +153,11 @@ impl State {
         if was_whole && self.pending.is_empty() && bytes < GROW_BELOW_BYTES {
             self.length_ms = (2 * self.length_ms).min(*self.lengths_ms.end());
         }
+    }
+
+    /// Lets small pieces grow further.
+    pub(super) fn allow_length(&mut self, length_ms: i64) {
+        self.lengths_ms = *self.lengths_ms.start()..=length_ms;
     }
 
     /// Shorter pieces would repeat all labels too often, so their metrics are divided instead.
@@ -264,7 +274,7 @@ impl StateFile {
             Err(error) => error.to_string(),
             Ok(Err(error)) => format!("it is no state of an export: {error}"),
             // An export that has written nothing may have had a typo.
-            Ok(Ok(state)) if state.totals.samples == 0 => return Ok(Some(state)),
+            Ok(Ok(state)) if !state.totals.has_written() => return Ok(Some(state)),
             // A daily job must not take the first day's export for its own.
             Ok(Ok(state)) if state.is_finished && state.request == request => format!(
                 "an export up to {} has finished already: {ELSEWHERE}",

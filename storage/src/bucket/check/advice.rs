@@ -29,6 +29,7 @@ const KEYS: &str = "the store does not accept the credentials. Check the keys in
     in the environment, and that no proxy changes the Host header or the path";
 const NO_PARTS: &str =
     "the store must support multipart uploads, and a proxy must pass POST requests";
+const PROXY: &str = "this page comes from a proxy: let it pass the request";
 const OTHER: &str = "see the log of the store, and of any proxy before it";
 
 /// Parts of an error's text, and what they call for. The first row that matches counts.
@@ -42,6 +43,12 @@ const CAUSES: &[(&[&str], &str)] = &[
     (&["InvalidAccessKeyId", "SignatureDoesNotMatch", "ExpiredToken", "InvalidToken"], KEYS),
     (&["AuthenticationFailed", "InvalidAuthenticationInfo", "401 Unauthorized"], KEYS),
     (&["NoSuchBucket", "ContainerNotFound"], "create the bucket, or correct its name"),
+    (&["Server failed to authenticate"], KEYS),
+    (&["KMS is not configured"], "the store cannot encrypt: give it a KMS, or remove sse_config"),
+    (
+        &["InvalidStorageClass", "InvalidObjectState"],
+        "in put_user_metadata, choose a storage class that the store has and can read at once",
+    ),
     (&["kms:", "KMS"], "grant kms:GenerateDataKey and kms:Decrypt, and check sse_config"),
     (&["Quota", "quota", "StorageFull", "No space left"], "make room, or raise the quota"),
     (
@@ -51,8 +58,8 @@ const CAUSES: &[(&[&str], &str)] = &[
     (&["Content-MD5", "Content-Md5", "MissingContentMD5"], "change send_content_md5"),
     (
         &["413 ", "EntityTooLarge"],
-        "raise the proxy's limit on request bodies (client_max_body_size in nginx), or lower \
-         --objstore.part-size",
+        "raise the proxy's limit on request bodies (client_max_body_size in nginx) above \
+         --objstore.part-size, by default 16MiB",
     ),
     (&["429 ", "SlowDown"], "raise the rate limit of the store or its proxy"),
     (&["list_objects_version"], PAGES),
@@ -65,8 +72,9 @@ const CAUSES: &[(&[&str], &str)] = &[
     (&["dns error"], "correct the endpoint, or set bucket_lookup_type: path"),
     (
         &["Connection refused", "timed out", "unreachable"],
-        "check the endpoint, its port and firewalls",
+        "check the endpoint, its port and firewalls. If it redirects to HTTPS, remove insecure",
     ),
+    (&["504 Gateway", "NoSuchUpload"], "raise the proxy's timeout (proxy_read_timeout in nginx)"),
     (&["redirect", "invalid list response"], ENDPOINT),
 ];
 
@@ -183,8 +191,9 @@ impl Fault {
         };
         let remedy = match (cause_in(&text), need) {
             (Some(remedy), _) => remedy.to_owned(),
-            (None, _) if is_denied => need.grant(provider),
             (None, Need::Range) => RANGE.to_owned(),
+            (None, _) if is_denied && text.contains("<html") => PROXY.to_owned(),
+            (None, _) if is_denied => need.grant(provider),
             (None, Need::Parts) => NO_PARTS.to_owned(),
             (None, Need::List) if text.contains("404 ") => ENDPOINT.to_owned(),
             (None, _) if text.contains("405 ") => "let the proxy pass this HTTP method".to_owned(),
@@ -212,6 +221,8 @@ mod tests {
             (&s3, Need::List, "403 Forbidden: SignatureDoesNotMatch", "Check the keys"),
             (&s3, Need::Write, "403 Forbidden: may not kms:GenerateDataKey", "kms:Decrypt"),
             (&s3, Need::Write, "PUT http://quota/b?sig=hush: 403 Forbidden", "s3:PutObject"),
+            (&s3, Need::Delete, "403 Forbidden: <html><title>403</title>", "from a proxy"),
+            (&s3, Need::Write, "501 Not Implemented: KMS is not configured", "remove sse_config"),
             (&s3, Need::Write, "413 Payload Too Large", "--objstore.part-size"),
             (&s3, Need::Parts, "501 Not Implemented", "multipart"),
         ] {

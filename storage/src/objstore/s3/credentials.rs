@@ -141,6 +141,14 @@ impl Chain {
         Ok(profile)
     }
 
+    /// A profile's role counts as keys.
+    pub(super) fn has_keys(&self, s3: &S3Config, variables: &Variables) -> bool {
+        self.profile(s3, variables).is_ok_and(|profile| {
+            profile.get("role_arn").is_some()
+                || keys_of(s3, variables, &profile).is_ok_and(|keys| keys.is_some())
+        })
+    }
+
     /// The first source that has credentials. A role is asked at the first request.
     pub(super) fn credentials(
         &self,

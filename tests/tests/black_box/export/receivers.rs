@@ -57,6 +57,9 @@ struct Received(Arc<Mutex<BTreeMap<Labels, Vec<i64>>>>);
 
 impl Received {
     fn add(&self, request: &Message) {
+        if request.line.starts_with("GET /metrics") {
+            return;
+        }
         let body = snap::raw::Decoder::new().decompress_vec(&request.body).expect("snappy");
         for part in walk(&body) {
             let Ok(Part::Series(series)) = part else { panic!("no series") };
@@ -133,6 +136,13 @@ fn what_victoriametrics_drops_silently_does_not_count_as_stored() {
         Process::start("VictoriaMetrics", &mut command, &cluster.folder().join("other.log"));
     wait_for("VictoriaMetrics", LIMIT, || http::get(address, "/health"));
     let error = send(&cluster, address, &[]).unwrap_err();
+    assert!(error.contains("-retentionPeriod=2d, and the export is at"), "{error}");
+    assert_account(&error, [0, 0, 0]);
+    let other_format = format!("http://{address}/api/v1/import/prometheus");
+    let state = format!("--state-file={}/import.json", cluster.folder().display());
+    let error = export(&cluster.nodes[0], Path::new(&other_format), &[&state]).unwrap_err();
+    assert!(error.contains("at /api/v1/write"), "{error}");
+    let error = send(&cluster, address, &["--keep-going"]).unwrap_err();
     for named in ["over 20 labels", "  wide{", "NaN", "  nan{", "-retentionPeriod=2d", "  old{"] {
         assert!(error.contains(named), "{named}: {error}");
     }
@@ -146,6 +156,26 @@ fn what_victoriametrics_drops_silently_does_not_count_as_stored() {
     });
     fs::remove_file(cluster.folder().join(format!("{}.json", address.port()))).unwrap();
     assert_account(&send(&cluster, address, &["--trust-receiver"]).unwrap(), [12_063, 0, 0]);
+}
+
+#[test]
+fn what_victoriametrics_accepts_just_before_a_crash_is_uncertain() {
+    let cluster = with_series(ClusterPlan::of(1), &ordinary(20, now_ms() - 1_000));
+    let writes = AtomicUsize::new(0);
+    let receiver = Mock::start(move |request| {
+        let is_write = request.line.starts_with("POST");
+        let response = match (is_write, writes.fetch_add(is_write.into(), Ordering::SeqCst)) {
+            (true, 3) => Message::of(502, ""),
+            (true, _) => Message::of(204, ""),
+            (false, ..4) => Message::of(200, "vm_app_start_timestamp 1\n"),
+            (false, _) => Message::of(200, "vm_app_start_timestamp 2\n"),
+        };
+        response.with("x-server-hostname", "h")
+    });
+    let flags = ["--concurrency=1", "--request-samples=100"];
+    let error = send(&cluster, receiver.address, &flags).unwrap_err();
+    assert!(error.contains("in doubt: VictoriaMetrics has stopped"), "{error}");
+    assert!(error.contains("does not show the limits"), "{error}");
 }
 
 #[test]
@@ -248,6 +278,9 @@ fn an_export_skips_empty_years() {
         let shown = node.ask_json(&["bucket", "show"]);
         if shown["bucket"]["blocks"] == 3 { Ok(()) } else { Err(shown.to_string()) }
     });
+    let newest = (labels("m", "id", "1"), vec![(now_ms() - 1_000, 1.0)]);
+    let response = write::write(node.at.write, Some("a"), std::slice::from_ref(&newest));
+    assert!(response.expect("a response").is_success());
     let http = node.at.http;
     let requests = AtomicUsize::new(0);
     let proxy = Mock::start(move |request| match requests.fetch_add(1, Ordering::SeqCst) {
@@ -263,8 +296,10 @@ fn an_export_skips_empty_years() {
     let mut command = granary();
     command.args(["export", "--tenant=a", &format!("http://{}/api/v1/write", receiver.address)]);
     command.arg(format!("--node=http://{}", proxy.address)).current_dir(cluster.folder());
+    // A node responds to such a lookup from its newest index, whatever the times are.
+    command.arg(r#"--match={tenant_id="a"}"#);
     text_of(&command.output().unwrap()).unwrap();
-    received.assert_is(&[(labels("m", "id", "0"), times.map(|ms| (ms, 1.0)).into())]);
+    received.assert_is(&[(labels("m", "id", "0"), times.map(|ms| (ms, 1.0)).into()), newest]);
 }
 
 #[test]

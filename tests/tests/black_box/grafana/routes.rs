@@ -44,6 +44,13 @@ fn a_variable_may_depend_on_twenty_thousand_values() {
     }
     let refused = asked(path, &[("match[]", &of_all(40_000))]).get(at);
     assert!(refused.status == 400 && refused.body.contains("over 1 MiB"), "{refused:?}");
+    // A connection cannot carry long URLs after a chunked request.
+    let mut stream = TcpStream::connect(at).unwrap();
+    let head = "POST /api/v1/labels HTTP/1.1\r\nhost: h\r\ntransfer-encoding: chunked\r\n\r\n";
+    stream.write_all(format!("{head}0\r\n\r\n").as_bytes()).unwrap();
+    let mut response = [0; 1_000];
+    let length = stream.read(&mut response).unwrap();
+    assert!(String::from_utf8_lossy(&response[..length]).contains("connection: close"));
     let each = (7..1_000).map(|number| ("match[]", format!("up{{pod=\"{}\"}}", pod(number))));
     let response = Asked { path, form: each.collect() }.get(at);
     assert_eq!(json_of(&response)["data"], json!(["proxy"]), "{response:?}");

@@ -149,8 +149,8 @@ proptest! {
         newest_ms in (1..30_i64).prop_filter("it is our last sample", |it| *it != 19),
         faults in faults(),
     ) {
-        let stored = BTreeMap::from([("m1".to_owned(), BTreeSet::from([newest_ms]))]);
-        let model = Model { is_atomic: true, stored: stored.into(), ..Model::default() };
+        let stored = with_newest("m1", newest_ms);
+        let model = Model { is_atomic: true, stored, ..Model::default() };
         model.faults.replace(faults);
         let delivery = Delivery::new(model, 10_000, true);
         for ((name, _), fate) in deliver(&delivery, &names(4), 20).0 {
@@ -159,15 +159,48 @@ proptest! {
     }
 }
 
+fn with_newest(name: &str, time_ms: i64) -> RefCell<BTreeMap<String, BTreeSet<i64>>> {
+    BTreeMap::from([(name.to_owned(), BTreeSet::from([time_ms]))]).into()
+}
+
+#[test]
+fn a_last_sample_from_another_sender_proves_nothing() {
+    for faults in [vec![], vec![Some(Fault::LoseRequest)]] {
+        let stored = with_newest("m0", 4);
+        let model = Model { is_atomic: true, stored, faults: faults.into(), ..Model::default() };
+        for ((name, _), fate) in deliver(&Delivery::new(model, 10_000, true), &names(3), 5).0 {
+            assert_eq!(fate == Fate::Stored, name != "m0");
+        }
+    }
+}
+
+#[test]
+fn a_repeat_of_a_stored_request_counts_as_stored() {
+    let faults = vec![Some(Fault::LoseResponse)].into();
+    let model = Model { is_atomic: true, faults, ..Model::default() };
+    let (fates, is_stopped) = deliver(&Delivery::new(model, 10_000, false), &names(3), 5);
+    assert!(!is_stopped);
+    assert_eq!(Vec::from_iter(fates.into_values()), vec![Fate::Stored; 15]);
+}
+
+#[test]
+fn a_series_out_of_order_does_not_get_its_stored_neighbours_refused() {
+    for keeps_going in [false, true] {
+        let model = Model { stored: with_newest("m2", 99), ..Model::default() };
+        let (fates, _) = deliver(&Delivery::new(model, 10_000, keeps_going), &names(4), 5);
+        let refused = fates.iter().filter(|(_, fate)| matches!(fate, Fate::Refused(_)));
+        assert_eq!(Vec::from_iter(refused.map(|((name, _), _)| name)), ["m2"; 5]);
+    }
+}
+
 #[test]
 fn a_throttled_request_was_not_stored() {
-    let stored = BTreeMap::from([("m0".to_owned(), BTreeSet::from([99]))]).into();
     for (fault, fate) in [
         (Fault::Throttle, Fate::Refused("no".into())),
         (Fault::LoseRequest, Fate::Uncertain("no".into())),
     ] {
         let faults = vec![Some(fault)].into();
-        let model = Model { faults, stored: RefCell::clone(&stored), ..Model::default() };
+        let model = Model { faults, stored: with_newest("m0", 99), ..Model::default() };
         let (fates, is_stopped) = deliver(&Delivery::new(model, 10_000, false), &names(1), 5);
         assert!(is_stopped);
         assert_eq!(Vec::from_iter(fates.into_values()), vec![fate; 5]);

@@ -20,6 +20,8 @@ use crate::tenants::retention::Insertion;
 const DAY_MS: i64 = 86_400_000;
 const DAYS_MIN: i64 = 2;
 const DAYS_MAX: i64 = 36_500;
+/// A shorter time says too little about a day.
+const COVERED_MS_MIN: i64 = 1_800_000;
 /// Most metrics that a note names.
 const NAMES_MAX: usize = 5;
 const FOREIGN: &str = "Blocks of another system have such samples too. The rule hides them for good, \
@@ -215,16 +217,13 @@ fn bytes_per_day(ranges: &[BlockRange]) -> u64 {
     let ranges = ranges.iter().filter(|range| range.uncompacted != is_compacted);
     let ranges = ranges.skip_while(|range| range.bytes == 0);
     let newest_ms = ranges.clone().map(|range| range.to_ms).max().unwrap_or(0);
-    let mut bytes = 0;
-    let mut covered_ms = 0_i64;
-    let mut until_ms = i64::MIN;
-    for range in ranges.filter(|range| range.to_ms > newest_ms.saturating_sub(DAY_MS)) {
-        bytes += range.bytes;
-        let new_ms = range.to_ms.saturating_sub(range.from_ms.max(until_ms));
-        covered_ms = covered_ms.saturating_add(new_ms.max(0));
-        until_ms = until_ms.max(range.to_ms);
-    }
-    (bytes as f64 * DAY_MS as f64 / covered_ms.max(1) as f64) as u64
+    let day_ago_ms = newest_ms.saturating_sub(DAY_MS);
+    // Series that are older than a day count for all of it, also if they pause.
+    let starts =
+        ranges.clone().map(|it| if it.to_ms > day_ago_ms { it.from_ms } else { day_ago_ms });
+    let covered_ms = newest_ms.saturating_sub(starts.min().unwrap_or(0));
+    let bytes: u64 = ranges.filter(|it| it.to_ms > day_ago_ms).map(|it| it.bytes).sum();
+    (bytes as f64 * DAY_MS as f64 / covered_ms.max(COVERED_MS_MIN) as f64) as u64
 }
 
 /// Relabel rules that drop exactly the series that match all matchers.
@@ -289,6 +288,7 @@ mod tests {
             (&[[0, 48, 0, 999], [48, 96, 0, 200], [96, 98, 1, 999]], 100),
             (&[[0, 48, 0, 999], [48, 96, 0, 0]], 0),
             (&[[0, 8, 0, 0], [8, 16, 0, 0], [22, 24, 0, 10]], 120),
+            (&[[23, 24, 0, 10], [47, 48, 0, 10], [71, 72, 0, 10]], 10),
             (&[[0, 48, 0, 0], [48, 50, 1, 4], [49, 50, 1, 1]], 60),
         ] {
             assert_eq!(bytes_per_day(&ranges_of(ranges)), saved, "{ranges:?}");

@@ -27,12 +27,17 @@ async fn new_keys_in_a_profile_take_effect_and_an_empty_file_changes_nothing() {
     let file = folder.path().join("credentials");
     let profile = |id| format!("[default]\naws_access_key_id={id}\naws_secret_access_key=s\n");
     std::fs::write(&file, profile("first")).unwrap();
-    let variables = [("AWS_SHARED_CREDENTIALS_FILE", file.to_str().unwrap())];
+    let role = format!("http://{}", store.address);
+    let variables = [
+        ("AWS_SHARED_CREDENTIALS_FILE", file.to_str().unwrap()),
+        ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &role),
+    ];
     let bucket = try_open(&store, "", &variables).unwrap();
     let half = "[default]\naws_access_key_id=half\n".to_owned();
     for (text, expected) in [
         (profile("second"), "second"),
         (String::new(), "second"),
+        ("[default]\n".to_owned(), "second"),
         (half, "second"),
         (profile("third"), "third"),
     ] {

@@ -107,6 +107,9 @@ fn an_import_prints_the_backfill_that_corrects_the_rules_which_read_its_series()
     backfill(&cluster, [start_ms, start_ms + 3 * HOUR_MS - 1], &["--rule=r"]).unwrap();
     let said = replace(&cluster, start_ms, &[r#"m{job="x"} 2"#], &["--yes"]).unwrap();
     assert!(!said.contains("other"), "{said}");
+    // A restore prints the same lines.
+    let report = cluster.nodes[0].ask_json(&["bucket", "adopt", "--tenant=a"]).to_string();
+    assert!(report.contains("brings them back, and deletes the new ones"), "{report}");
     let (_, command) = said.split_once("granary rules backfill ").expect("it names the command");
     let flags = command.split_whitespace().take(5).map(|flag| flag.replace('\'', ""));
     let flags = Vec::from_iter(flags.chain(["--yes".to_owned()]));
