@@ -27,12 +27,12 @@ mod delivery;
 mod frames;
 mod losses;
 mod receiver;
-mod restarts;
 mod sender;
 mod silent;
 mod sink;
 mod source;
 mod state;
+mod watch;
 
 const ALL_SERIES: &str = r#"{__name__=~".+"}"#;
 /// A node that is down or lacks data gets so long, which covers a restart.
@@ -215,7 +215,7 @@ impl Export<'_> {
             }
         }
         self.state.totals.caveats.extend(self.source.skipped_caveat());
-        self.sink.finish(&mut self.state.totals).await?;
+        self.sink.finish(&mut self.state).await?;
         self.state.is_finished = true;
         self.file.save(&self.state).map_err(|error| error.to_string())
     }

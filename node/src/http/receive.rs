@@ -64,6 +64,10 @@ pub fn configure(config: &mut web::ServiceConfig) {
     config.default_service(web::to(unrouted));
 }
 
+/// The name of the tenant label, in the data of the query port's app.
+#[derive(Clone)]
+pub(crate) struct TenantLabel(pub String);
+
 /// Mounts the paths to which Grafana's recording rules write, on the query port. Without an
 /// ingester in the app's data, they are refused.
 pub(crate) fn configure_for_users(config: &mut web::ServiceConfig) {
@@ -158,11 +162,16 @@ async fn write(
     let writer = writer_of(ingester, request)?;
     let version = version_of(request.headers());
     let version = version.inspect_err(|refusal| count_unsupported(ingester, &writer, refusal))?;
-    let written =
-        ingester.receive(&writer, length_of(request), payload, |builder, body| match version {
+    let written = ingester.receive(&writer, length_of(request), payload, |builder, body| {
+        // Otherwise a recorded series would gain `exported_tenant_id`, and no longer match others.
+        if let Some(TenantLabel(name)) = request.app_data() {
+            builder.omit_tenant_label(name);
+        }
+        match version {
             Version::One => builder.remote_write(body),
             Version::Two => builder.remote_write_2(body),
-        });
+        }
+    });
     Ok(written.await?)
 }
 

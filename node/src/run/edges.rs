@@ -130,6 +130,7 @@ impl Start {
         let snapshots = edges.snapshots.clone();
         let ingester = ingester.map(web::Data::from);
         let for_users = ingester.clone();
+        let tenant_label = receive::TenantLabel(self.config.receive.tenant_label.clone());
         let http = HttpApp::new(self.guard.clone(), move |config| {
             if let Some(ingester) = &for_users {
                 config.app_data(ingester.clone());
@@ -138,6 +139,7 @@ impl Start {
                 config.app_data(reloads.clone());
             }
             config
+                .app_data(tenant_label.clone())
                 .app_data(query.clone())
                 .app_data(querier.clone())
                 .app_data(admin_edge.clone())

@@ -85,6 +85,12 @@ impl<'a> RequestBuilder<'a> {
         self.filters.relabeler = Some(relabeler).filter(|relabeler| !relabeler.is_idle());
     }
 
+    /// For the results of queries, which show their tenant in this label.
+    pub(crate) fn omit_tenant_label(&mut self, name: &str) {
+        let new = || Relabeler::new(self.request.tenant.clone(), self.ingester.quota.limits());
+        self.filters.relabeler.get_or_insert_with(new).implied_label = Some(name.to_owned());
+    }
+
     /// Elects among the servers in the body that follows, if the tenant stores its pairs once.
     pub(super) fn begin_pairs(&mut self) {
         let Ingester { quota, routing, .. } = self.ingester;

@@ -122,11 +122,12 @@ impl Rejections {
     /// Counts a sample whose timestamp had another value.
     pub(super) fn add_conflict(&mut self, timestamp_ms: i64, series: impl FnOnce() -> String) {
         self.conflicts += 1;
+        // Grafana looks for Prometheus' first words, since its replicas write the same results.
         self.add_for("conflict", 1, || {
             format!(
-                "{}: another value is stored at timestamp {timestamp_ms}, unless the sent one has \
-                 replaced it: the value with the greater bits stays, so 9 beats 5, and NaN and \
-                 negative numbers beat both",
+                "{}: duplicate sample for timestamp: another value is stored at timestamp \
+                 {timestamp_ms}, unless the sent one has replaced it: the value with the greater \
+                 bits stays, so 9 beats 5, and NaN and negative numbers beat both",
                 series()
             )
         });

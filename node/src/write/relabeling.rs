@@ -33,6 +33,8 @@ pub(crate) struct Relabeler {
     of_tenant: Arc<Relabeling>,
     shows_tenant: bool,
     pub(super) split: Option<Split>,
+    /// This label is removed where it names the tenant.
+    pub(super) implied_label: Option<String>,
     pub(super) has_kept_last: bool,
     labels: LabelSet,
 }
@@ -72,6 +74,7 @@ impl Relabeler {
             of_tenant,
             shows_tenant,
             split: None,
+            implied_label: None,
             has_kept_last: false,
             labels,
         }
@@ -127,6 +130,11 @@ impl Relabeler {
                 return noted.map_or_else(Fate::Refused, |()| Fate::Foreign);
             }
             labels.set(split.label.as_bytes(), &[]);
+        }
+        if let Some(name) = self.implied_label.as_ref().map(String::as_bytes)
+            && labels.get(name) == self.tenant.as_str().as_bytes()
+        {
+            labels.set(name, &[]);
         }
         if self.shows_tenant {
             labels.set(TENANT_ID.as_bytes(), self.tenant.as_str().as_bytes());

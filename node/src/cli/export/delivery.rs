@@ -19,8 +19,8 @@ const BACKOFF_FIRST: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
 /// Requests shrink no further, unless one is refused as too large.
 const SAMPLES_MIN: usize = 100;
-const LACKS: &str = "samples were refused, or are in doubt. Change the receiver's limits, or count \
-    them and go on with --keep-going";
+const LACKS: &str = "samples were refused, or a repeat has left them in doubt. Remove the cause \
+    above, or count them and go on with --keep-going";
 
 /// Consecutive samples of one series.
 #[derive(Clone, Copy)]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::Labels;
 use serde::{Deserialize, Serialize};
 
+use super::watch::Span;
 use crate::backfill::date;
 use crate::cli::grid::printable;
 use crate::cli::notation;
@@ -69,9 +70,12 @@ impl Losses {
         loss.samples - before
     }
 
-    /// For samples whose series and times are unknown.
-    pub(super) fn add_unnamed(&mut self, kind: Kind, why: &str, samples: u64) {
-        self.entry(kind, why).samples += samples;
+    /// For samples whose series are unknown.
+    pub(super) fn add_unnamed(&mut self, kind: Kind, why: &str, span: Span) {
+        let loss = self.entry(kind, why);
+        loss.samples += span.samples;
+        loss.first_ms = loss.first_ms.min(span.first_ms);
+        loss.last_ms = loss.last_ms.max(span.last_ms);
     }
 
     fn entry(&mut self, kind: Kind, why: &str) -> &mut Loss {

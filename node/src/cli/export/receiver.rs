@@ -64,6 +64,15 @@ impl HttpReceiver {
         self.is_victoria.get()
     }
 
+    /// Or Cortex: only their route ends like this.
+    pub(super) fn is_mimir(&self) -> bool {
+        !self.is_victoria() && self.url.path().ends_with("/push")
+    }
+
+    fn recognise(&self, headers: &HeaderMap) {
+        self.is_victoria.update(|is| is || headers.contains_key(VICTORIA_HEADER));
+    }
+
     /// The receiver's own metrics, or nothing. Those of VictoriaMetrics have its flags.
     pub(super) async fn metrics(&self) -> Option<String> {
         let path = self.url.path();
@@ -71,7 +80,9 @@ impl HttpReceiver {
         let mut url = self.url.clone();
         url.set_path(&format!("{}/metrics", &path[..route.unwrap_or(0)]));
         let request = self.http.client().await.ok()?.get(url).timeout(METRICS_TIMEOUT);
-        let response = request.send().await.and_then(|it| it.error_for_status()).ok()?;
+        let response = request.send().await.ok()?;
+        self.recognise(response.headers());
+        let response = Some(response).filter(|it| it.status().as_u16() == 200)?;
         String::from_utf8(read_body(response, METRICS_BYTES_MAX).await.ok()?).ok()
     }
 }
@@ -99,7 +110,7 @@ impl Receiver for HttpReceiver {
         };
         let status = response.status().as_u16();
         let headers = response.headers().clone();
-        self.is_victoria.set(self.is_victoria() || headers.contains_key(VICTORIA_HEADER));
+        self.recognise(&headers);
         if self.is_victoria() && !self.suits_victoria {
             let why = "VictoriaMetrics accepts remote write at /api/v1/write. If a proxy leads \
                        this URL there, give --trust-receiver";

@@ -19,11 +19,10 @@ use super::delivery::{Delivered, Delivery, Fate, Request, Run, Stop};
 use super::frames::Frames;
 use super::losses::{Kind, Losses};
 use super::receiver::HttpReceiver;
-use super::restarts::Restarts;
-use super::silent::{self, SilentLimits};
+use super::silent::SilentLimits;
 use super::sink::{Fit, LENGTH_MS_MAX, note_deltas};
 use super::state::{Piece, State, StateFile, Totals};
-use crate::backfill::date;
+use super::watch::{Lost, Span};
 use crate::cli::CliError;
 use crate::cli::progress::Bar;
 
@@ -35,6 +34,13 @@ const HISTOGRAM_BYTES: usize = 512;
 const REFUSED_MAX: usize = 100_000;
 /// VictoriaMetrics caches its metrics for a second.
 const METRICS_CACHE: Duration = Duration::from_millis(1_100);
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+const CRASHED: &str = "VictoriaMetrics has stopped, and a crash loses what it has just accepted. \
+    If it lacks them, export these times again with another --state-file";
+const OVER_SERIES_LIMIT: &str = "VictoriaMetrics has meanwhile dropped so many for its limits of \
+    new series (-storage.maxHourlySeries, -storage.maxDailySeries)";
+const BEHIND_KAFKA: &str = "if this is Mimir with Kafka, it drops samples beyond its limits and its \
+    out-of-order window without an error. Check cortex_discarded_samples_total";
 const RESENT: &str = "some samples were sent again after an error or a kill. VictoriaMetrics may \
     have them twice, unless it has -dedup.minScrapeInterval";
 
@@ -45,12 +51,14 @@ pub(super) struct Sender {
     concurrency_max: usize,
     /// These series go alone, so that no other request has to be halved for them.
     refused: BTreeSet<SeriesId>,
-    /// Known after the first response.
-    limits: Option<SilentLimits>,
+    limits: SilentLimits,
+    /// Whether the receiver has shown them, or has responded to a write without doing so.
+    has_limits: bool,
+    /// When its metrics were last read.
+    looked_at: Option<Instant>,
     /// What samples beyond those limits count as.
     beyond_limits: Kind,
     stops_at_retention: bool,
-    restarts: Restarts,
     now_ms: fn() -> i64,
     /// Held during a round.
     round_lock: Rc<Mutex<()>>,
@@ -131,6 +139,15 @@ fn add_loss(losses: &mut Losses, labels: &Labels, times_ms: &[i64], fate: &Fate)
     losses.add(kind, why, labels, times_ms.iter().copied());
 }
 
+fn span_of<'a>(runs: impl IntoIterator<Item = Run<'a>>) -> Span {
+    let mut span = Span { samples: 0, first_ms: i64::MAX, last_ms: i64::MIN };
+    for Run { samples, .. } in runs {
+        let Some((first, last)) = samples.first().zip(samples.last()) else { continue };
+        span = span.and(Span { samples: samples.len() as u64, first_ms: first.0, last_ms: last.0 });
+    }
+    span
+}
+
 fn times_of(run: Run<'_>) -> Vec<i64> {
     run.samples.iter().map(|(time_ms, _)| *time_ms).collect()
 }
@@ -150,10 +167,11 @@ impl Sender {
             concurrency: number("concurrency"),
             concurrency_max: number("concurrency"),
             refused: BTreeSet::new(),
-            limits: None,
+            limits: SilentLimits::of_other(""),
+            has_limits: false,
+            looked_at: None,
             beyond_limits: if is_trusted { Kind::Risky } else { Kind::Uncertain },
             stops_at_retention: !keeps_going && !is_trusted,
-            restarts: Restarts::default(),
             now_ms,
             round_lock: Rc::default(),
             stopped_at: Vec::new(),
@@ -217,14 +235,20 @@ impl Sender {
     ) -> Result<(), String> {
         let lock = self.round_lock();
         let _round = lock.lock().await;
-        let samples: usize = round.runs().flatten().map(|run| run.samples.len()).sum();
+        let span = span_of(round.runs().flatten());
+        let samples = span.samples;
+        if samples > 0 {
+            if self.looked_at.is_none() {
+                self.look(state).await;
+            }
+            let refusal = self.limits.refusal_of(span.first_ms, (self.now_ms)());
+            refusal.filter(|_| self.stops_at_retention).map_or(Ok(()), Err)?;
+        }
         let repeated = state.unconfirmed.unwrap_or(0);
         if samples > 0 {
-            state.unconfirmed = Some(repeated.max(samples as u64));
+            state.unconfirmed = Some(repeated.max(samples));
             file.save(state).map_err(|error| error.to_string())?;
         }
-        let began = Instant::now();
-        let stored = state.totals.samples;
         let done = state.done();
         let waiting = |why: &str| bar.show_wait(done, &format!("waiting for the receiver: {why}"));
         let all = stream::iter(round.runs())
@@ -236,14 +260,14 @@ impl Sender {
             false => self.concurrency_max.min(self.concurrency + 1),
         };
         let settled = Vec::from_iter(all.iter().flat_map(|it| &it.settled));
-        let accounted = self.account(&settled, state, bar).await;
-        if accounted.is_err() {
-            state.unconfirmed = Some(repeated).filter(|samples| *samples > 0);
-            return file.save(state).map_err(|error| error.to_string()).and(accounted);
+        // A proxy may pass only writes, or the receiver was down.
+        if !settled.is_empty() && !self.has_limits {
+            self.look(state).await;
+            self.has_limits = true;
         }
-        self.restarts.add_round(began, Instant::now(), state.totals.samples - stored);
-        if has_waited && self.delivery.receiver.is_victoria() {
-            self.account_for_restart(state).await;
+        let samples_stored = self.account(&settled, &mut state.totals, bar);
+        if samples_stored > 0 {
+            state.watch.add_round((self.now_ms)(), Span { samples: samples_stored, ..span });
         }
         if self.delivery.receiver.is_victoria() && (self.delivery.has_resent.get() || repeated > 0)
         {
@@ -251,7 +275,7 @@ impl Sender {
         }
         let stops = Vec::from_iter(all.iter().filter_map(|it| it.stop.as_ref()));
         if stops.is_empty() {
-            state.unconfirmed = repeated.checked_sub(samples as u64).filter(|left| *left > 0);
+            state.unconfirmed = repeated.checked_sub(samples).filter(|left| *left > 0);
             state.totals.add_left_out(&round.left_out);
             round.last.iter().for_each(|last| state.piece().pass(last));
         } else {
@@ -259,6 +283,11 @@ impl Sender {
         }
         file.save(state).map_err(|error| error.to_string())?;
         state.show(bar);
+        let is_due = has_waited || self.looked_at.is_some_and(|at| at.elapsed() > LOOK_EVERY);
+        if is_due && state.watch.is_active() {
+            self.look(state).await;
+            file.save(state).map_err(|error| error.to_string())?;
+        }
         stops.first().map_or(Ok(()), |stop| Err(format!("remote write: {}", stop.why)))
     }
 
@@ -281,42 +310,14 @@ impl Sender {
         }
     }
 
-    /// Fails if the receiver has dropped the samples for their age.
-    async fn account(
-        &mut self,
-        settled: &[&(Run<'_>, Fate)],
-        state: &mut State,
-        bar: &Bar,
-    ) -> Result<(), String> {
-        let firsts = settled.iter().filter_map(|(run, _)| run.samples.first());
-        let Some(oldest_ms) = firsts.map(|(time_ms, _)| *time_ms).min() else { return Ok(()) };
-        let receiver = &self.delivery.receiver;
-        let limits = match self.limits.take() {
-            Some(limits) => limits,
-            None => {
-                let metrics = receiver.metrics().await.unwrap_or_default();
-                self.restarts.observe(&metrics);
-                match receiver.is_victoria() {
-                    true => SilentLimits::of_victoria(&metrics),
-                    false => SilentLimits::of_other(&metrics),
-                }
-            }
-        };
-        let now_ms = (self.now_ms)();
-        limits
-            .refusal_of(oldest_ms, now_ms)
-            .filter(|_| self.stops_at_retention)
-            .map_or(Ok(()), Err)?;
-        if limits.is_storage {
-            // It accepts samples in any order of time.
-            state.allow_length(LENGTH_MS_MAX);
-        }
-        let totals = &mut state.totals;
-        totals.caveats.extend(limits.caveat());
+    /// Returns how many samples count as stored.
+    fn account(&mut self, settled: &[&(Run<'_>, Fate)], totals: &mut Totals, bar: &Bar) -> u64 {
         let earlier = totals.losses.clone();
+        let now_ms = (self.now_ms)();
+        let mut stored = 0;
         for (run, fate) in settled {
             if *fate == Fate::Stored {
-                totals.samples += limits.sift(*run, now_ms, self.beyond_limits, &mut totals.losses);
+                stored += self.limits.sift(*run, now_ms, self.beyond_limits, &mut totals.losses);
                 self.refused.remove(&id_of(run.labels));
                 continue;
             }
@@ -327,39 +328,50 @@ impl Sender {
         }
         // A long export may not be worth finishing.
         totals.losses.new_causes(&earlier).for_each(|why| bar.line(&format!("warning: {why}")));
-        self.limits = Some(limits);
-        Ok(())
+        totals.samples += stored;
+        stored
     }
 
-    async fn account_for_restart(&mut self, state: &mut State) {
-        let metrics = self.delivery.receiver.metrics().await.unwrap_or_default();
-        let samples = self.restarts.observe(&metrics);
-        let why = format!(
-            "VictoriaMetrics has stopped, and a crash loses what it has just accepted. The export \
-             was in the times before {}",
-            date(state.piece().end_ms)
-        );
-        self.withdraw(samples, &why, &mut state.totals);
+    /// Reads the receiver's limits and losses from its metrics. Returns whether it shows any.
+    async fn look(&mut self, state: &mut State) -> bool {
+        let metrics = self.delivery.receiver.metrics().await;
+        self.looked_at = Some(Instant::now());
+        if metrics.is_some() || !self.has_limits {
+            let metrics = metrics.as_deref().unwrap_or_default();
+            self.limits = match self.delivery.receiver.is_victoria() {
+                true => SilentLimits::of_victoria(metrics),
+                false => SilentLimits::of_other(metrics),
+            };
+        }
+        if self.limits.is_storage {
+            // It accepts samples in any order of time.
+            state.allow_length(LENGTH_MS_MAX);
+        }
+        self.has_limits |= metrics.is_some();
+        metrics.inspect(|metrics| self.account_for(metrics, state)).is_some()
     }
 
-    /// For samples that have counted as stored.
-    fn withdraw(&self, samples: u64, why: &str, totals: &mut Totals) {
-        let samples = samples.min(totals.samples);
-        if samples > 0 {
-            totals.losses.add_unnamed(self.beyond_limits, why, samples);
-            totals.samples -= if self.beyond_limits == Kind::Risky { 0 } else { samples };
+    fn account_for(&self, metrics: &str, state: &mut State) {
+        let Lost { in_crash, over_series_limit } = state.watch.observe(metrics, (self.now_ms)());
+        let dropped = Span { samples: over_series_limit, ..span_of([]) };
+        let totals = &mut state.totals;
+        for (span, why) in [(in_crash, CRASHED), (Some(dropped), OVER_SERIES_LIMIT)] {
+            let span = span.map(|it| Span { samples: it.samples.min(totals.samples), ..it });
+            let Some(span) = span.filter(|it| it.samples > 0) else { continue };
+            totals.losses.add_unnamed(self.beyond_limits, why, span);
+            totals.samples -= if self.beyond_limits == Kind::Risky { 0 } else { span.samples };
         }
     }
 
-    /// VictoriaMetrics shows only in its metrics that it has dropped new series.
-    pub(super) async fn finish(&self, totals: &mut Totals) {
-        let receiver = &self.delivery.receiver;
-        let dropped = async || silent::over_series_limit(&receiver.metrics().await?);
-        if !receiver.is_victoria() || dropped().await.is_none() {
-            return;
+    pub(super) async fn finish(&mut self, state: &mut State) {
+        if state.watch.is_active() {
+            tokio::time::sleep(METRICS_CACHE).await;
+            if !self.look(state).await {
+                self.account_for("", state);
+            }
         }
-        tokio::time::sleep(METRICS_CACHE).await;
-        self.withdraw(dropped().await.unwrap_or(0), silent::OVER_SERIES_LIMIT, totals);
+        let is_mimir = self.delivery.receiver.is_mimir().then(|| BEHIND_KAFKA.to_owned());
+        state.totals.caveats.extend(self.limits.caveat().or(is_mimir));
     }
 
     /// Adds the samples at which the export has stopped, for its report.

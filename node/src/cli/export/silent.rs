@@ -14,11 +14,9 @@ use crate::cli::notation::is_plain;
 const MONTH_MS: f64 = 31.0 * 86_400_000.0;
 const NAN: &str = "VictoriaMetrics drops NaN";
 const ODD_NAME: &str = "Prometheus 2 drops series with dots or other such characters in a name";
-pub(super) const OVER_SERIES_LIMIT: &str = "VictoriaMetrics has dropped so many since its start, \
-    for its limits of new series (-storage.maxHourlySeries, -storage.maxDailySeries)";
 const UNSEEN: &str = "this URL does not show the limits of VictoriaMetrics' storage, which drops \
     samples without an error. Check its -retentionPeriod, -storage.maxHourlySeries and \
-    -storage.maxDailySeries";
+    -storage.maxDailySeries, and that it has not crashed meanwhile";
 
 /// The limits of VictoriaMetrics, and any receiver's retention. Zero is no limit on labels.
 #[derive(Clone, Debug, PartialEq)]
@@ -50,10 +48,14 @@ impl SilentLimits {
 
     /// A flag that its metrics lack is assumed to have its default.
     pub(super) fn of_victoria(metrics: &str) -> SilentLimits {
-        let retention = flag(metrics, "retentionPeriod").and_then(|it| Some((it, period_ms(it)?)));
+        let ages = ["retentionPeriod", "maxBackfillAge"].into_iter().filter_map(|name| {
+            let text = flag(metrics, name)?;
+            Some((period_ms(text).filter(|ms| *ms > 0)?, name, text))
+        });
+        let retention = ages.min();
         let too_old = match retention {
-            Some((text, _)) => {
-                format!("VictoriaMetrics drops what is older than its -retentionPeriod={text}")
+            Some((_, name, text)) => {
+                format!("VictoriaMetrics drops what is older than its -{name}={text}")
             }
             None => "VictoriaMetrics drops what is older than its -retentionPeriod, by default a \
                      month"
@@ -65,7 +67,7 @@ impl SilentLimits {
             labels: number(metrics, "maxLabelsPerTimeseries").unwrap_or(40),
             name_bytes: number(metrics, "maxLabelNameLen").unwrap_or(256),
             value_bytes: number(metrics, "maxLabelValueLen").unwrap_or(4_096),
-            retention_ms: retention.map_or(MONTH_MS as i64, |(_, ms)| ms),
+            retention_ms: retention.map_or(MONTH_MS as i64, |(ms, ..)| ms),
             too_old,
         }
     }
@@ -213,6 +215,8 @@ vm_daily_series_limit_rows_dropped_total 7
         assert_eq!(sifted(&by_default, &[&long]), [0, 4, 0]);
         assert_eq!(sifted(&by_flags, &["a", "b"]), [3, 1, 0]);
         assert_eq!(sifted(&by_flags, &["a", "b", "c"]), [0, 4, 0]);
+        let recent = format!("{METRICS}flag{{name=\"maxBackfillAge\", value=\"9d\"}} 1");
+        assert_eq!(sifted(&SilentLimits::of_victoria(&recent), &["a"]), [2, 2, 0]);
         let all = [&unknown, &by_default, &by_flags];
         assert_eq!(all.map(|it| it.refusal_of(0, 63 * DAY_MS).is_some()), [false, true, false]);
         assert_eq!(all.map(|it| it.caveat().is_some()), [false, true, false]);

@@ -270,14 +270,14 @@ impl Sink {
         }
     }
 
-    pub(super) async fn finish(&mut self, totals: &mut Totals) -> Result<(), String> {
+    pub(super) async fn finish(&mut self, state: &mut State) -> Result<(), String> {
         // Only a complete text has this end.
         const END: &[u8] = b"# EOF\n";
         let written = match self {
             Sink::Text(Some(file), _) => file.write_all(END).and_then(|()| file.sync_all()),
             Sink::Text(None, _) => io::stdout().write_all(END),
             Sink::Receiver(sender, _) => {
-                sender.finish(totals).await;
+                sender.finish(state).await;
                 Ok(())
             }
             Sink::Blocks(_) => Ok(()),

@@ -10,6 +10,7 @@ use proto::Labels;
 use serde::{Deserialize, Serialize};
 
 use super::losses::{Kind, Losses};
+use super::watch::Watch;
 use crate::backfill::date;
 use crate::cli::CliError;
 use crate::cli::progress::Bar;
@@ -95,6 +96,8 @@ pub(super) struct State {
     pending: Vec<Piece>,
     /// How many of the next samples the receiver may have stored already.
     pub unconfirmed: Option<u64>,
+    #[serde(default)]
+    pub watch: Watch,
     pub totals: Totals,
     pub is_finished: bool,
 }
@@ -115,6 +118,7 @@ impl State {
             lengths_ms,
             pending: Vec::new(),
             unconfirmed: None,
+            watch: Watch::default(),
             totals: Totals::default(),
             is_finished: false,
         }

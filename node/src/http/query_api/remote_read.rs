@@ -29,7 +29,7 @@ use crate::read::{Budget, ReadError, ReaderKind};
 
 mod verbatim;
 
-pub(crate) use verbatim::{CAVEATS_HEADER, Caveat};
+pub(crate) use verbatim::{CAVEATS_HEADER, Caveat, VERBATIM_HEADER};
 
 const SAMPLES_TYPE: &str = "application/x-protobuf";
 const CHUNKS_TYPE: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
@@ -92,7 +92,8 @@ impl QueryApi {
         };
         let caveats = is_for_export.then(|| verbatim::caveats(&slot.notices()));
         let mut response = Answer::written(body, slot).response(self.parts().blocking.clone());
-        for (name, value) in headers {
+        let mark = is_for_export.then(|| (HeaderName::from_static(VERBATIM_HEADER), "true"));
+        for (name, value) in headers.into_iter().chain(mark) {
             response.headers_mut().insert(name, HeaderValue::from_static(value));
         }
         for caveat in caveats.into_iter().flatten() {

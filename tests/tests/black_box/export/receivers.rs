@@ -51,15 +51,20 @@ fn count(http: SocketAddr, tenant: &str, end_ms: i64) -> Value {
         .take()
 }
 
+/// A receiver that shows no metrics.
+fn receiver_of(respond: impl Fn(Message) -> Message + Send + Sync + 'static) -> Mock {
+    Mock::start(move |request| match request.line.starts_with("GET") {
+        true => Message::of(404, ""),
+        false => respond(request),
+    })
+}
+
 /// The times that a mock has received of each series, in their order.
 #[derive(Clone, Default)]
 struct Received(Arc<Mutex<BTreeMap<Labels, Vec<i64>>>>);
 
 impl Received {
     fn add(&self, request: &Message) {
-        if request.line.starts_with("GET /metrics") {
-            return;
-        }
         let body = snap::raw::Decoder::new().decompress_vec(&request.body).expect("snappy");
         for part in walk(&body) {
             let Ok(Part::Series(series)) = part else { panic!("no series") };
@@ -138,9 +143,12 @@ fn what_victoriametrics_drops_silently_does_not_count_as_stored() {
     let error = send(&cluster, address, &[]).unwrap_err();
     assert!(error.contains("-retentionPeriod=2d, and the export is at"), "{error}");
     assert_account(&error, [0, 0, 0]);
+    let metrics = http::get(address, "/metrics").unwrap().body;
+    assert!(metrics.contains("vm_rows_inserted_total{type=\"promremotewrite\"} 0\n"));
     let other_format = format!("http://{address}/api/v1/import/prometheus");
     let state = format!("--state-file={}/import.json", cluster.folder().display());
-    let error = export(&cluster.nodes[0], Path::new(&other_format), &[&state]).unwrap_err();
+    let error =
+        export(&cluster.nodes[0], Path::new(&other_format), &[&state, "--start=-2h"]).unwrap_err();
     assert!(error.contains("at /api/v1/write"), "{error}");
     let error = send(&cluster, address, &["--keep-going"]).unwrap_err();
     for named in ["over 20 labels", "  wide{", "NaN", "  nan{", "-retentionPeriod=2d", "  old{"] {
@@ -184,7 +192,7 @@ fn no_refusal_and_no_login_page_passes_for_a_success() {
     let cluster = with_series(ClusterPlan::of(1), &[wide(45, end_ms)]);
     for (first, account) in [(429, [0, 30, 0]), (503, [0, 0, 30])] {
         let requests = AtomicUsize::new(0);
-        let receiver = Mock::start(move |_| match requests.fetch_add(1, Ordering::SeqCst) % 2 {
+        let receiver = receiver_of(move |_| match requests.fetch_add(1, Ordering::SeqCst) % 2 {
             0 => Message::of(first, ""),
             _ => Message::of(400, "the sample is beyond the out-of-order time window"),
         });
@@ -207,7 +215,7 @@ fn requests_run_in_parallel_in_each_series_order_and_obey_retry_after() {
     let [open, most] = [0, 0].map(|count| Arc::new(AtomicUsize::new(count)));
     let seen = most.clone();
     let throttled = Mutex::new(None);
-    let receiver = Mock::start(move |request| {
+    let receiver = receiver_of(move |request| {
         if !request.header("user-agent").starts_with("granary/") {
             return Message::of(403, "no User-Agent");
         }
@@ -238,7 +246,7 @@ fn an_interrupted_export_sends_no_sample_twice() {
     let cluster = with_series(ClusterPlan::of(1), &series);
     let received = Received::default();
     let stored = received.clone();
-    let receiver = Mock::start(move |request| {
+    let receiver = receiver_of(move |request| {
         stored.add(&request);
         std::thread::sleep(Duration::from_millis(300));
         Message::of(204, "")
@@ -289,7 +297,7 @@ fn an_export_skips_empty_years() {
     });
     let received = Received::default();
     let stored = received.clone();
-    let receiver = Mock::start(move |request| {
+    let receiver = receiver_of(move |request| {
         stored.add(&request);
         Message::of(204, "")
     });

@@ -15,7 +15,8 @@ fn post(address: SocketAddr, path: &str, headers: &[(&str, &str)], body: &[u8]) 
 }
 
 fn result_of(path: &str) -> Vec<u8> {
-    write::body(&[(write::labels(&[("__name__", "r"), ("path", path)]), vec![(now_ms(), 1.0)])])
+    let labels = write::labels(&[("__name__", "r"), ("path", path), ("tenant_id", "a")]);
+    write::body(&[(labels, vec![(now_ms(), 1.0)])])
 }
 
 #[test]
@@ -53,7 +54,8 @@ fn the_query_port_accepts_writes_only_from_a_user_who_may_write() {
             if response.status == 204 { Ok(()) } else { Err(format!("{response:?}")) }
         });
     }
-    let found = query::ask(node.at.http, "/api/v1/query", &[("query", "r".into())], &[both]);
+    let form = [("query", r#"r{exported_tenant_id=""}"#.into())];
+    let found = query::ask(node.at.http, "/api/v1/query", &form, &[both]);
     let paths = Vec::from_iter(found.unwrap().by_label("path").into_keys());
     assert_eq!(paths, ["/api/v1/push", "/api/v1/write"]);
 }

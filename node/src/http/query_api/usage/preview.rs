@@ -217,12 +217,19 @@ fn bytes_per_day(ranges: &[BlockRange]) -> u64 {
     let ranges = ranges.iter().filter(|range| range.uncompacted != is_compacted);
     let ranges = ranges.skip_while(|range| range.bytes == 0);
     let newest_ms = ranges.clone().map(|range| range.to_ms).max().unwrap_or(0);
-    let day_ago_ms = newest_ms.saturating_sub(DAY_MS);
-    // Series that are older than a day count for all of it, also if they pause.
-    let starts =
-        ranges.clone().map(|it| if it.to_ms > day_ago_ms { it.from_ms } else { day_ago_ms });
-    let covered_ms = newest_ms.saturating_sub(starts.min().unwrap_or(0));
-    let bytes: u64 = ranges.filter(|it| it.to_ms > day_ago_ms).map(|it| it.bytes).sum();
+    let mut bytes = 0;
+    let mut covered_ms = 0_i64;
+    let mut until_ms = i64::MIN;
+    for range in ranges {
+        // A range begins at its first sample, but the pause of a daily job is part of its day.
+        let is_continued = range.from_ms < until_ms.saturating_add(DAY_MS);
+        let from_ms = if is_continued { until_ms } else { range.from_ms };
+        if range.to_ms > newest_ms.saturating_sub(DAY_MS) {
+            bytes += range.bytes;
+            covered_ms = covered_ms.saturating_add(range.to_ms.saturating_sub(from_ms).max(0));
+        }
+        until_ms = until_ms.max(range.to_ms);
+    }
     (bytes as f64 * DAY_MS as f64 / covered_ms.max(COVERED_MS_MIN) as f64) as u64
 }
 
