@@ -195,10 +195,19 @@ impl Export<'_> {
             let drained = timeout(DRAIN_TIMEOUT, round_lock.lock());
             tokio::select! { _ = drained => (), _ = ctrl_c() => () }
         };
-        tokio::select! {
+        let outcome = tokio::select! {
             outcome = self.run() => outcome,
             () = interrupted => Err("the export was interrupted".to_owned()),
+        };
+        // Otherwise a restart of the receiver before the next run would look like a loss.
+        if let (Err(_), Sink::Receiver(sender, _)) = (&outcome, &mut self.sink) {
+            tokio::select! {
+                _ = sender.await_flush(&mut self.state, &self.bar) => (),
+                _ = ctrl_c() => (),
+            }
+            self.file.save(&self.state).map_err(|error| error.to_string())?;
         }
+        outcome
     }
 
     async fn run(&mut self) -> Result<(), String> {
@@ -215,7 +224,7 @@ impl Export<'_> {
             }
         }
         self.state.totals.caveats.extend(self.source.skipped_caveat());
-        self.sink.finish(&mut self.state).await?;
+        self.sink.finish(&mut self.state, &self.bar).await?;
         self.state.is_finished = true;
         self.file.save(&self.state).map_err(|error| error.to_string())
     }

@@ -116,7 +116,8 @@ impl Losses {
             self.0.values()
         {
             let times = match first_ms <= last_ms {
-                true => format!(" from {} to {}", date(*first_ms), date(*last_ms)),
+                // They must work as --start and --end, which is exclusive.
+                true => format!(" from {} to {}", date(*first_ms), date(*last_ms + 1_000)),
                 false => String::new(),
             };
             let fate = match kind {

@@ -76,9 +76,21 @@ impl HttpReceiver {
     /// The receiver's own metrics, or nothing. Those of VictoriaMetrics have its flags.
     pub(super) async fn metrics(&self) -> Option<String> {
         let path = self.url.path();
-        let route = ["/insert/", "/prometheus/api/", "/api/"].iter().find_map(|it| path.find(it));
+        // `/prometheus` is part of VictoriaMetrics' route, or the prefix of a Prometheus.
+        let routes = ["/insert/", "/prometheus/api/", "/api/"];
+        let mut ends = Vec::from_iter(routes.iter().filter_map(|route| path.find(route)));
+        ends.extend(ends.is_empty().then_some(0));
+        for end in ends {
+            if let Some(metrics) = self.metrics_below(&path[..end]).await {
+                return Some(metrics);
+            }
+        }
+        None
+    }
+
+    async fn metrics_below(&self, prefix: &str) -> Option<String> {
         let mut url = self.url.clone();
-        url.set_path(&format!("{}/metrics", &path[..route.unwrap_or(0)]));
+        url.set_path(&format!("{prefix}/metrics"));
         let request = self.http.client().await.ok()?.get(url).timeout(METRICS_TIMEOUT);
         let response = request.send().await.ok()?;
         self.recognise(response.headers());

@@ -32,13 +32,12 @@ const FLOAT_BYTES: usize = 18;
 const HISTOGRAM_BYTES: usize = 512;
 /// Most series that are remembered as refused.
 const REFUSED_MAX: usize = 100_000;
-/// VictoriaMetrics caches its metrics for a second.
-const METRICS_CACHE: Duration = Duration::from_millis(1_100);
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 const CRASHED: &str = "VictoriaMetrics has stopped, and a crash loses what it has just accepted. \
-    If it lacks them, export these times again with another --state-file";
-const OVER_SERIES_LIMIT: &str = "VictoriaMetrics has meanwhile dropped so many for its limits of \
-    new series (-storage.maxHourlySeries, -storage.maxDailySeries)";
+    Another export of these times restores them, but needs -dedup.minScrapeInterval against \
+    duplicates";
+const OVER_SERIES_LIMIT: &str = "VictoriaMetrics has meanwhile dropped so many, of all senders, \
+    for its limits of new series (-storage.maxHourlySeries, -storage.maxDailySeries)";
 const BEHIND_KAFKA: &str = "if this is Mimir with Kafka, it drops samples beyond its limits and its \
     out-of-order window without an error. Check cortex_discarded_samples_total";
 const RESENT: &str = "some samples were sent again after an error or a kill. VictoriaMetrics may \
@@ -332,7 +331,7 @@ impl Sender {
         stored
     }
 
-    /// Reads the receiver's limits and losses from its metrics. Returns whether it shows any.
+    /// Reads the receiver's limits and losses from its metrics. Returns whether it shows losses.
     async fn look(&mut self, state: &mut State) -> bool {
         let metrics = self.delivery.receiver.metrics().await;
         self.looked_at = Some(Instant::now());
@@ -348,7 +347,9 @@ impl Sender {
             state.allow_length(LENGTH_MS_MAX);
         }
         self.has_limits |= metrics.is_some();
-        metrics.inspect(|metrics| self.account_for(metrics, state)).is_some()
+        // Several vminserts can share a URL, and each has its own start time.
+        let of_storage = metrics.filter(|_| self.limits.is_storage);
+        of_storage.inspect(|metrics| self.account_for(metrics, state)).is_some()
     }
 
     fn account_for(&self, metrics: &str, state: &mut State) {
@@ -363,12 +364,22 @@ impl Sender {
         }
     }
 
-    pub(super) async fn finish(&mut self, state: &mut State) {
-        if state.watch.is_active() {
-            tokio::time::sleep(METRICS_CACHE).await;
+    /// Waits until VictoriaMetrics has the last rounds on disk. Returns `false` if it is down.
+    pub(super) async fn await_flush(&mut self, state: &mut State, bar: &Bar) -> bool {
+        while let Some(safe_at_ms) = state.watch.safe_at_ms() {
+            bar.show_wait(state.done(), "waiting until VictoriaMetrics has the samples on disk");
+            let left_ms = u64::try_from(safe_at_ms - (self.now_ms)()).unwrap_or(0);
+            tokio::time::sleep(Duration::from_millis(left_ms).min(LOOK_EVERY)).await;
             if !self.look(state).await {
-                self.account_for("", state);
+                return false;
             }
+        }
+        true
+    }
+
+    pub(super) async fn finish(&mut self, state: &mut State, bar: &Bar) {
+        if !self.await_flush(state, bar).await {
+            self.account_for("", state);
         }
         let is_mimir = self.delivery.receiver.is_mimir().then(|| BEHIND_KAFKA.to_owned());
         state.totals.caveats.extend(self.limits.caveat().or(is_mimir));

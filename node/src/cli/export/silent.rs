@@ -14,6 +14,8 @@ use crate::cli::notation::is_plain;
 const MONTH_MS: f64 = 31.0 * 86_400_000.0;
 const NAN: &str = "VictoriaMetrics drops NaN";
 const ODD_NAME: &str = "Prometheus 2 drops series with dots or other such characters in a name";
+const REWRITING: [&str; 4] =
+    ["relabelConfig", "dedup.minScrapeInterval", "streamAggr.config", "streamAggr.dedupInterval"];
 const UNSEEN: &str = "this URL does not show the limits of VictoriaMetrics' storage, which drops \
     samples without an error. Check its -retentionPeriod, -storage.maxHourlySeries and \
     -storage.maxDailySeries, and that it has not crashed meanwhile";
@@ -30,6 +32,8 @@ pub(super) struct SilentLimits {
     value_bytes: usize,
     retention_ms: i64,
     too_old: String,
+    /// One of [`REWRITING`] that is set.
+    rewrites: Option<&'static str>,
 }
 
 impl SilentLimits {
@@ -69,12 +73,15 @@ impl SilentLimits {
             value_bytes: number(metrics, "maxLabelValueLen").unwrap_or(4_096),
             retention_ms: retention.map_or(MONTH_MS as i64, |(ms, ..)| ms),
             too_old,
+            rewrites: REWRITING
+                .into_iter()
+                .find(|name| flag(metrics, name).is_some_and(|it| !["", "0", "0s"].contains(&it))),
         }
     }
 
     /// Why an export should not go on from this time, if so.
     pub(super) fn refusal_of(&self, time_ms: i64, now_ms: i64) -> Option<String> {
-        let is_assumed = self.caveat().is_some();
+        let is_assumed = self.is_victoria && !self.is_storage;
         let remedy = if is_assumed { "If it is longer, give --trust-receiver" } else { "Raise it" };
         (time_ms < now_ms.saturating_sub(self.retention_ms)).then(|| {
             format!(
@@ -88,7 +95,10 @@ impl SilentLimits {
 
     /// What the report cannot know.
     pub(super) fn caveat(&self) -> Option<String> {
-        (self.is_victoria && !self.is_storage).then(|| UNSEEN.to_owned())
+        let rewrites = self.rewrites.map(|name| {
+            format!("VictoriaMetrics has -{name}, which may drop samples that count as stored")
+        });
+        (self.is_victoria && !self.is_storage).then(|| UNSEEN.to_owned()).or(rewrites)
     }
 
     /// Records the accepted samples that may be dropped. Returns how many count as stored.
@@ -153,12 +163,19 @@ pub(super) fn gauge(metrics: &str, name: &str) -> Option<f64> {
     metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
 }
 
-/// A number without a unit means months.
+pub(super) fn duration_ms(metrics: &str, name: &str) -> Option<i64> {
+    period_ms(flag(metrics, name)?)
+}
+
+/// A number may have a fraction. Without a unit it means months.
 fn period_ms(text: &str) -> Option<i64> {
-    match text.trim_end_matches('M').parse::<f64>() {
-        Ok(months) => Some((months * MONTH_MS) as i64),
-        Err(_) => parse_duration_ms(&text.to_lowercase()).ok(),
-    }
+    let number = text.trim_end_matches(char::is_alphabetic);
+    let unit_ms = match &text[number.len()..] {
+        "" | "M" => MONTH_MS,
+        unit => parse_duration_ms(&format!("1{}", unit.to_lowercase())).ok()? as f64,
+    };
+    let single = number.parse::<f64>().ok().map(|number| (number * unit_ms) as i64);
+    single.or_else(|| parse_duration_ms(text).ok())
 }
 
 /// The samples that it has dropped for its limits of new series; `None` without such a limit.
@@ -222,6 +239,9 @@ vm_daily_series_limit_rows_dropped_total 7
         assert_eq!(all.map(|it| it.caveat().is_some()), [false, true, false]);
         assert_eq!([METRICS, ""].map(over_series_limit), [Some(7), None]);
         assert_eq!(["2", "2M", "62d"].map(period_ms), [Some(62 * DAY_MS); 3]);
+        assert_eq!(["1.5d", "36h0m0s"].map(period_ms), [Some(3 * DAY_MS / 2); 2]);
+        let merges = format!("{METRICS}flag{{name=\"streamAggr.config\", value=\"a.yml\"}} 1");
+        assert!(SilentLimits::of_victoria(&merges).caveat().is_some_and(|it| it.contains("Aggr")));
     }
 
     proptest! {

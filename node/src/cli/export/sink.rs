@@ -270,14 +270,14 @@ impl Sink {
         }
     }
 
-    pub(super) async fn finish(&mut self, state: &mut State) -> Result<(), String> {
+    pub(super) async fn finish(&mut self, state: &mut State, bar: &Bar) -> Result<(), String> {
         // Only a complete text has this end.
         const END: &[u8] = b"# EOF\n";
         let written = match self {
             Sink::Text(Some(file), _) => file.write_all(END).and_then(|()| file.sync_all()),
             Sink::Text(None, _) => io::stdout().write_all(END),
             Sink::Receiver(sender, _) => {
-                sender.finish(state).await;
+                sender.finish(state, bar).await;
                 Ok(())
             }
             Sink::Blocks(_) => Ok(()),

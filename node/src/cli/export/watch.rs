@@ -4,10 +4,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::silent::{gauge, over_series_limit};
+use super::silent::{duration_ms, gauge, over_series_limit};
 
-/// By default it writes samples within seven seconds.
-const UNFLUSHED_MS: i64 = 10_000;
+/// The default of `-inmemoryDataFlushInterval`. A sample can wait for two of them.
+const FLUSH_INTERVAL_MS: i64 = 5_000;
+/// Before that, it is in a buffer.
+const BUFFERED_MS: i64 = 5_000;
 /// Rounds that end so close together are kept as one.
 const MERGED_MS: i64 = 1_000;
 
@@ -18,6 +20,8 @@ pub(super) struct Watch {
     started: Option<f64>,
     /// Its count of the samples beyond its limits of new series.
     dropped: u64,
+    /// For how long a crash can lose a sample.
+    unflushed_ms: i64,
     /// The rounds that it may have only in memory, each with the time of its end.
     rounds: Vec<(i64, Span)>,
 }
@@ -52,6 +56,11 @@ impl Watch {
         self.started.is_some()
     }
 
+    /// From when on a crash loses none of the rounds, if it could lose any.
+    pub(super) fn safe_at_ms(&self) -> Option<i64> {
+        self.rounds.last().map(|(ended_ms, _)| ended_ms.saturating_add(self.unflushed_ms))
+    }
+
     pub(super) fn add_round(&mut self, now_ms: i64, span: Span) {
         match self.rounds.last_mut() {
             Some((ended_ms, last)) if now_ms - *ended_ms < MERGED_MS => *last = last.and(span),
@@ -63,9 +72,12 @@ impl Watch {
     pub(super) fn observe(&mut self, metrics: &str, now_ms: i64) -> Lost {
         let started = gauge(metrics, "vm_app_start_timestamp");
         let dropped = over_series_limit(metrics).unwrap_or(0);
+        let interval_ms = duration_ms(metrics, "inmemoryDataFlushInterval");
+        let interval_ms = interval_ms.unwrap_or(FLUSH_INTERVAL_MS);
+        self.unflushed_ms = interval_ms.saturating_mul(2).saturating_add(BUFFERED_MS);
         let mut lost = Lost::default();
         if self.is_active() && started == self.started {
-            self.rounds.retain(|(ended_ms, _)| now_ms - ended_ms < UNFLUSHED_MS);
+            self.rounds.retain(|(ended_ms, _)| now_ms - ended_ms < self.unflushed_ms);
             lost.over_series_limit = dropped.saturating_sub(self.dropped);
         } else if self.is_active() {
             lost.in_crash = self.rounds.drain(..).map(|(_, span)| span).reduce(Span::and);
@@ -95,7 +107,8 @@ mod tests {
         for (now_ms, samples) in [(1_000, 100), (9_000, 20), (9_100, 3)] {
             watch.add_round(now_ms, Span { samples, first_ms: now_ms, last_ms: now_ms });
         }
-        let lost = watch.observe(&metrics(1, 9), 12_000);
+        assert_eq!(watch.safe_at_ms(), Some(24_000));
+        let lost = watch.observe(&metrics(1, 9), 17_000);
         assert_eq!(lost, Lost { in_crash: None, over_series_limit: 2 });
         let mut watch: Watch = serde_json::from_value(serde_json::json!(watch)).unwrap();
         let in_crash = Some(Span { samples: 23, first_ms: 9_000, last_ms: 9_100 });

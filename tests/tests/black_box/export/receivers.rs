@@ -169,21 +169,40 @@ fn what_victoriametrics_drops_silently_does_not_count_as_stored() {
 #[test]
 fn what_victoriametrics_accepts_just_before_a_crash_is_uncertain() {
     let cluster = with_series(ClusterPlan::of(1), &ordinary(20, now_ms() - 1_000));
-    let writes = AtomicUsize::new(0);
-    let receiver = Mock::start(move |request| {
-        let is_write = request.line.starts_with("POST");
-        let response = match (is_write, writes.fetch_add(is_write.into(), Ordering::SeqCst)) {
-            (true, 3) => Message::of(502, ""),
-            (true, _) => Message::of(204, ""),
-            (false, ..4) => Message::of(200, "vm_app_start_timestamp 1\n"),
-            (false, _) => Message::of(200, "vm_app_start_timestamp 2\n"),
-        };
-        response.with("x-server-hostname", "h")
+    let of_storage = r#"flag{name="retentionPeriod", value="1y"} 1"#;
+    for flags in [of_storage, ""] {
+        let looks = AtomicUsize::new(0);
+        let receiver = Mock::start(move |request| {
+            let is_look = request.line.starts_with("GET");
+            let started = looks.fetch_add(is_look.into(), Ordering::SeqCst);
+            let metrics = format!("vm_app_start_timestamp {started}\n{flags}\n");
+            let response = if is_look { Message::of(200, &metrics) } else { Message::of(204, "") };
+            response.with("x-server-hostname", "h")
+        });
+        match send(&cluster, receiver.address, &[]) {
+            Err(error) if flags == of_storage => {
+                assert!(error.contains("in doubt: VictoriaMetrics has stopped"), "{error}");
+            }
+            // These are several vminserts.
+            Ok(said) if flags.is_empty() => assert!(said.contains("does not show"), "{said}"),
+            other => panic!("{flags}: {other:?}"),
+        }
+    }
+}
+
+#[test]
+fn an_export_sends_nothing_beyond_the_retention_of_a_prometheus_with_a_prefix() {
+    let cluster = with_series(ClusterPlan::of(1), &ordinary(1, now_ms() - 1_000));
+    let receiver = Mock::start(|request| match request.line.split(' ').nth(1) {
+        Some("/prometheus/metrics") => {
+            Message::of(200, "prometheus_tsdb_retention_limit_seconds 1800\n")
+        }
+        _ => Message::of(404, ""),
     });
-    let flags = ["--concurrency=1", "--request-samples=100"];
-    let error = send(&cluster, receiver.address, &flags).unwrap_err();
-    assert!(error.contains("in doubt: VictoriaMetrics has stopped"), "{error}");
-    assert!(error.contains("does not show the limits"), "{error}");
+    let url = format!("http://{}/prometheus/api/v1/write", receiver.address);
+    let state = format!("--state-file={}/state.json", cluster.folder().display());
+    let error = export(&cluster.nodes[0], Path::new(&url), &[&state]).unwrap_err();
+    assert!(error.contains("--storage.tsdb.retention.time"), "{error}");
 }
 
 #[test]
