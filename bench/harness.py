@@ -16,6 +16,10 @@ from functools import cache
 from pathlib import Path
 from typing import Any
 
+sys.path.append(str(Path(__file__).resolve().parent.parent / "tests/launch"))
+
+import launch
+
 GRANARY = os.environ.get("GRANARY", "granary")
 PORT = int(os.environ.get("PORT", "29800"))
 MINIO_PORT = PORT + 39
@@ -42,10 +46,9 @@ def wait(what: str, condition: Callable[[], object], pause_s: float = 0.5) -> No
     sys.exit(f"waited an hour for {what}")
 
 
-def spawn(command: list[str], log: Path, **variables: str) -> subprocess.Popen[bytes]:
+def spawn(command: list[str], log: Path) -> subprocess.Popen[bytes]:
     """Starts a program that ends with this script."""
-    with log.open("ab") as file:
-        process = subprocess.Popen(command, stdout=file, stderr=file, env=os.environ | variables)
+    process = launch.spawn(command, log)
     # In reverse order. The next program may need its ports.
     running.callback(process.wait)
     running.callback(process.kill)
@@ -153,21 +156,18 @@ class Node(Server):
         first = PORT + 10 * number
         data = directory / f"node-{number}"
         bucket = directory / "bucket.yml"
-        edges = ("--http-address", "--grpc-address", "--remote-write.address")
-        command = [program, "node", f"--node.name=node-{number}", *flags, f"--tsdb.path={data}",
-                   *([f"--objstore.config-file={bucket}"] if bucket.exists() else []),
-                   *(f"{edge}=127.0.0.1:{port}" for port, edge in enumerate(edges, first))]
+        if bucket.exists():
+            flags = (*flags, f"--objstore.config-file={bucket}")
+        name = f"--node.name=node-{number}"
+        command = launch.node(program, data, launch.ports_from(first), name, *flags)
         super().__init__(command, data, first, f"http://127.0.0.1:{first + 2}/api/v1/receive")
 
 
 def cluster_flags(directory: Path, numbers: range) -> tuple[str, ...]:
     """Makes these nodes a cluster with two copies."""
-    secret = directory / "secret"
-    if not secret.exists():
-        secret.write_text(os.urandom(32).hex(), encoding="utf-8")
-    seeds = ",".join(f"127.0.0.1:{PORT + 10 * number + 1}" for number in numbers)
-    return ("--receive.replication-factor=2", f"--cluster.seeds={seeds}",
-            f"--cluster.bootstrap-expect={len(numbers)}", f"--cluster.secret-file={secret}")
+    seeds = (f"127.0.0.1:{PORT + 10 * number + 1}" for number in numbers)
+    return ("--receive.replication-factor=2", f"--cluster.bootstrap-expect={len(numbers)}",
+            *launch.member_flags(seeds, directory / "secret"))
 
 
 def use_directory(directory: Path) -> Path:
@@ -180,21 +180,16 @@ def use_directory(directory: Path) -> Path:
 
 def use_minio(directory: Path) -> None:
     """Starts MinIO with a bucket."""
-    (directory / "minio/metrics").mkdir(parents=True, exist_ok=True)
     address = f"127.0.0.1:{MINIO_PORT}"
-    spawn([os.environ.get("MINIO", "minio"), "server", f"--address={address}", f"{directory}/minio"],
-          directory / "minio.log", MINIO_ROOT_USER="granary", MINIO_ROOT_PASSWORD="benchmark",
-          MINIO_UPDATE="off", MINIO_BROWSER="off")
-    wait("MinIO", lambda: urllib.request.urlopen(f"http://{address}/minio/health/cluster"))
+    command = launch.minio(os.environ.get("MINIO", "minio"), directory / "minio", address)
+    spawn(command, directory / "minio.log")
+    wait("MinIO", lambda: urllib.request.urlopen(f"http://{address}{launch.MINIO_PROBE}"))
     use_s3(directory, address)
 
 
 def use_s3(directory: Path, address: str) -> None:
     """Makes the bucket that of MinIO, at this address."""
-    config = {"bucket": "metrics", "endpoint": address, "insecure": True,
-              "access_key": "granary", "secret_key": "benchmark"}
-    text = json.dumps({"type": "S3", "config": config})
-    (directory / "bucket.yml").write_text(text, encoding="utf-8")
+    (directory / "bucket.yml").write_text(json.dumps(launch.s3_bucket(address)), encoding="utf-8")
 
 
 def listed(directory: Path) -> list[dict[str, str]]:

@@ -7,11 +7,12 @@ from collections.abc import Sequence
 from typing import Any
 
 import hosts
+import launch
 import yaml
 
 import shop
 from observations import EVALUATION_SECONDS, HA_TENANTS, ORACLES, REPLICA_LABEL
-from processes import Process, address, port, repeat, write
+from processes import Process, address, node_ports, port, repeat, write
 
 HERE = pathlib.Path(__file__).resolve().parent
 GRANARY = "./granary"
@@ -19,7 +20,6 @@ PROGRAMS = ["ip", "minio", "nginx", "prometheus3", "prometheus-alertmanager", "v
 SERVERS = ["prom0", "prom1", "mirror", "monitor"]
 # The tenants that evaluate the files of --rules, because their oracles do.
 KUBERNETES_TENANTS = ["pair", "once", "single"]
-KEY = "everyday"
 ELECTION = {
     "accept_ha_samples": True,
     "ha_cluster_label": "prometheus",
@@ -107,15 +107,13 @@ class Installation:
         self.results = "|".join(["ALERTS.*", ".*:.*", *(it for it in names if ":" not in it)])
 
     def start(self) -> None:
-        for folder in "sd", "minio/metrics":
-            os.makedirs(folder)
+        os.makedirs("sd")
         self.write_files(series_max=500_000)
         self.announce_nodes()
         hosts.background(self.shop.serve_forever)
         hosts.background(repeat, 5, self.announce_pods)
         self.start_minio()
         self.start_alertmanager()
-        write("secret", os.urandom(32).hex())
         for node in [self.start_node(name, "--cluster.bootstrap-expect=3") for name in self.nodes]:
             node.wait_ready()
         self.run("nginx", "nginx", "-p", ".", "-c", "nginx.conf", "-e", "stderr").wait_ready()
@@ -159,12 +157,9 @@ class Installation:
         self.balance(self.nodes)
 
     def start_minio(self) -> None:
-        bucket = {"bucket": "metrics", "endpoint": address("minio"), "region": "us-east-1"}
-        access = {"insecure": True, "access_key": KEY, "secret_key": KEY}
-        write("bucket.yml", {"type": "S3", "config": bucket | access})
-        words = ["env", f"MINIO_ROOT_USER={KEY}", f"MINIO_ROOT_PASSWORD={KEY}", "MINIO_UPDATE=off"]
-        words += ["MINIO_BROWSER=off", "minio", "server", f"--address={address('minio')}", "minio"]
-        self.run("minio", *words, probe="/minio/health/cluster").wait_ready()
+        write("bucket.yml", launch.s3_bucket(address("minio"), region="us-east-1"))
+        words = launch.minio("minio", pathlib.Path("minio"), address("minio"))
+        self.run("minio", *words, probe=launch.MINIO_PROBE).wait_ready()
 
     def start_alertmanager(self) -> None:
         route = {"receiver": "run", "group_by": ["..."], "group_wait": "1s", "group_interval": "5s"}
@@ -179,18 +174,13 @@ class Installation:
         ).wait_ready()
 
     def start_node(self, name: str, *flags: str) -> Process:
-        return self.run(
-            name,
+        words = launch.node(
             GRANARY,
-            "node",
+            name,
+            node_ports(name),
             f"--node.name={name}",
-            f"--tsdb.path={name}",
             "--memory.limit=4GiB",
-            f"--http-address={address(name)}",
-            f"--grpc-address={address(f'{name}-grpc')}",
-            f"--remote-write.address={address(f'{name}-write')}",
-            f"--cluster.seeds={','.join(address(f'{node}-grpc') for node in self.nodes)}",
-            "--cluster.secret-file=secret",
+            *launch.member_flags((address(f"{node}-grpc") for node in self.nodes), "secret"),
             "--objstore.config-file=bucket.yml",
             "--receive.limits-config-file=limits.yml",
             *(f"--rule-file={tenant}=shop-rules.yml" for tenant in self.oracles),
@@ -199,6 +189,7 @@ class Installation:
             *self.own_flags(),
             *flags,
         )
+        return self.run(name, *words)
 
     def own_flags(self) -> list[str]:
         return [

@@ -5,12 +5,12 @@ import json
 import os
 import pathlib
 import signal
-import subprocess
 import time
 import traceback
 from collections.abc import Callable, Generator
 
 import hosts
+import launch
 from client import Client
 
 from observations import Breakdown, save
@@ -25,6 +25,10 @@ def port(name: str) -> int:
 
 def address(name: str) -> str:
     return f"127.0.0.1:{port(name)}"
+
+
+def node_ports(name: str) -> launch.Ports:
+    return launch.Ports(port(name), port(f"{name}-grpc"), port(f"{name}-write"))
 
 
 def write(path: str, content: object) -> str:
@@ -61,8 +65,7 @@ class Process:
     def start(self) -> None:
         # Programs inherit no proxies and no cloud keys.
         environment = {"PATH": os.environ["PATH"], "HOME": os.getcwd()}
-        with open(f"{self.name}.log", "a") as log:
-            self.child = subprocess.Popen(self.words, env=environment, stdout=log, stderr=log)
+        self.child = launch.spawn(self.words, f"{self.name}.log", environment)
 
     def is_ready(self) -> bool:
         assert self.child.poll() is None, f"{self.name} has exited"

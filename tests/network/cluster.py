@@ -2,13 +2,14 @@
 
 import dataclasses
 import json
-import os
 import pathlib
 import shutil
 import signal
 import subprocess
 from collections.abc import Sequence
 from typing import Any
+
+import launch
 
 import hosts
 import services
@@ -22,8 +23,6 @@ GRPC_PORT = 24001
 HTTP_PORT = 24002
 WRITE_PORT = 24003
 PROMETHEUS = f"{CLIENT}:24903"
-# With static keys, no client of the bucket looks for a metadata service.
-BUCKET_KEY = "network-faults"
 PROBE_SECONDS_MAX = 2
 STATUS_SECONDS_MAX = 4
 
@@ -91,26 +90,19 @@ class Cluster:
 
     def start_bucket(self) -> None:
         hosts.add_host("store", STORE)
-        disk = hosts.add_disk("store")
-        (disk / "metrics").mkdir()
-        config = {"bucket": "metrics", "endpoint": f"{CLIENT}:{RELAY_PORT}", "insecure": True}
-        config |= {"access_key": BUCKET_KEY, "secret_key": BUCKET_KEY}
-        (FOLDER / "bucket.yml").write_text(json.dumps({"type": "S3", "config": config}))
-        words = ["env", f"MINIO_ROOT_USER={BUCKET_KEY}", f"MINIO_ROOT_PASSWORD={BUCKET_KEY}"]
-        words += ["MINIO_UPDATE=off", "MINIO_BROWSER=off", "GOGC=400"]
-        words += [shutil.which("minio") or "minio", "server", "--quiet", str(disk)]
-        self.programs.start("minio", "store", [*words, f"--address={STORE}:{STORE_PORT}"])
+        (FOLDER / "bucket.yml").write_text(json.dumps(launch.s3_bucket(f"{CLIENT}:{RELAY_PORT}")))
         target = f"{STORE}:{STORE_PORT}"
-        assert hosts.wait(
-            lambda: Client().request(target, "/minio/health/cluster").status == 200, 60
-        ), "MinIO did not become ready"
+        minio = launch.minio(shutil.which("minio") or "minio", hosts.add_disk("store"), target)
+        self.programs.start("minio", "store", ["env", "GOGC=400", *minio])
+        assert hosts.wait(lambda: Client().request(target, launch.MINIO_PROBE).status == 200, 60), (
+            "MinIO did not become ready"
+        )
 
     def import_samples(self, text: str) -> None:
         flags = f"--objstore.config-file={FOLDER}/bucket.yml --tenant=default-tenant"
         shell(f"'{self.binary}' import {flags} -", text=text)
 
     def start_nodes(self, rules: object, *, has_zones: bool) -> None:
-        (FOLDER / "secret").write_text(os.urandom(32).hex())
         (FOLDER / "rules.yml").write_text(json.dumps(rules))
         count = 6 if has_zones else 3
         for number in range(1, count + 1):
@@ -154,26 +146,20 @@ class Cluster:
             "FAKETIME_DONT_FAKE_MONOTONIC=1",
             "FAKETIME_FORCE_MONOTONIC_FIX=0",
         ]
-        seeds = ",".join(f"{seed.name}.{DOMAIN}:{GRPC_PORT}" for seed in self.nodes)
-        words = [
-            *(fake_clock if self.has_fake_clocks else []),
-            *wrapper,
-            self.binary,
-            "node",
+        seeds = (f"{seed.name}.{DOMAIN}:{GRPC_PORT}" for seed in self.nodes)
+        flags = [
             f"--node.name={node.name}",
-            f"--tsdb.path={node.disk}/data",
             "--http.anonymous",
-            f"--grpc-address=0.0.0.0:{GRPC_PORT}",
-            f"--http-address=0.0.0.0:{HTTP_PORT}",
-            f"--remote-write.address=0.0.0.0:{WRITE_PORT}",
             f"--cluster.advertise-address={node.name}.{DOMAIN}:{GRPC_PORT}",
-            f"--cluster.seeds={seeds}",
-            f"--cluster.secret-file={FOLDER}/secret",
+            *launch.member_flags(seeds, FOLDER / "secret"),
             f"--objstore.config-file={FOLDER}/bucket.yml",
             f"--rule-file={FOLDER}/rules.yml",
             f"--alertmanagers.url=http://{CLIENT}:{ALERTMANAGER_PORT}",
             *node.flags,
         ]
+        ports = launch.Ports(HTTP_PORT, GRPC_PORT, WRITE_PORT)
+        command = launch.node(self.binary, node.disk / "data", ports, *flags, host="0.0.0.0")
+        words = [*(fake_clock if self.has_fake_clocks else []), *wrapper, *command]
         node.process = self.programs.start(node.name, node.name, words)
 
     def restart(self, node: Node, *wrapper: str) -> None:

@@ -12,6 +12,8 @@ import time
 import traceback
 from collections.abc import Callable, Sequence
 
+import launch
+
 # The run dies with its parent, and all its processes die with it.
 ISOLATE = ["setpriv", "--pdeathsig=KILL", "unshare", "--net", "--mount", "--pid", "--kill-child"]
 ISOLATE += ["--mount-proc"]
@@ -123,15 +125,7 @@ class Programs:
         self.processes: list[subprocess.Popen[bytes]] = []
 
     def start(self, name: str, host: str | None, words: Sequence[str]) -> subprocess.Popen[bytes]:
-        with (self.logs / f"{name}.log").open("a") as log:
-            # The programs of VDE end when their input does, so it is a pipe.
-            process = subprocess.Popen(
-                [*on_host(host), *words],
-                env=ENVIRONMENT,
-                stdin=subprocess.PIPE,
-                stdout=log,
-                stderr=log,
-            )
+        process = launch.spawn([*on_host(host), *words], self.logs / f"{name}.log", ENVIRONMENT)
         self.processes.append(process)
         return process
 
