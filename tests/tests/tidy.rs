@@ -22,7 +22,7 @@ mod routes;
 
 /// Our crates with those of ours that each may depend on; the arrows of ARCHITECTURE.md.
 const ARROWS: [(&str, &[&str]); 12] = [
-    ("features", &[]),
+    ("tests/features", &[]),
     ("cluster/no-histograms", &[]),
     ("proto", &[]),
     ("journal", &[]),
@@ -164,8 +164,7 @@ fn names(line: &str, word: &str) -> bool {
 
 #[test]
 fn crates_depend_along_the_arrows_only() {
-    let ours = ARROWS.map(|(name, _)| name).into_iter().filter(|name| *name != "features");
-    let ours: Vec<&str> = ours.collect();
+    let ours = ARROWS.map(|(name, _)| name);
     let mut wrong = Vec::new();
     for (folder, allowed) in ARROWS {
         let path = repository().join(folder).join("Cargo.toml");
@@ -327,10 +326,15 @@ fn nothing_names_the_machine_it_was_written_on_or_a_registry() {
 }
 
 #[test]
-fn decisions_are_numbered_without_gaps() {
+fn decisions_are_in_the_index_and_numbered_without_gaps() {
+    let index = std::fs::read_to_string(repository().join("docs/dev/adr/README.md")).unwrap();
     let mut titles = BTreeMap::new();
     for source in files(&[".md"]).into_iter().filter(|s| s.path.starts_with("docs/dev/adr/")) {
         let name = source.path.trim_start_matches("docs/dev/adr/").to_owned();
+        if name == "README.md" {
+            continue;
+        }
+        assert!(index.contains(&format!("]({name})")), "add {name} to docs/dev/adr/README.md");
         let number: u32 = name.split('-').next().and_then(|n| n.parse().ok()).unwrap_or(0);
         assert_eq!(name.find('-'), Some(4), "{name} is not NNNN-title.md");
         assert!(source.text.starts_with("# "), "{name} has no title");
@@ -377,7 +381,8 @@ fn links_between_documents_lead_somewhere() {
 
 #[test]
 fn the_architecture_names_files_that_are_there() {
-    let text = std::fs::read_to_string(repository().join("ARCHITECTURE.md")).unwrap_or_default();
+    let pages = ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/dev/code-map.md"];
+    let text = pages.map(|page| std::fs::read_to_string(repository().join(page)).unwrap()).concat();
     let folders = ARROWS.map(|(name, _)| format!("{name}/"));
     let mut missing = Vec::new();
     for word in text.split(['`', ' ', '\n', ';', ',']) {
@@ -386,7 +391,7 @@ fn the_architecture_names_files_that_are_there() {
             missing.push(word.to_owned());
         }
     }
-    assert_none("ARCHITECTURE.md names files that do not exist", missing);
+    assert_none("files that do not exist", missing);
 }
 
 #[test]

@@ -58,7 +58,7 @@ fn a_build_and_the_tests_of_one_crate_reuse_the_dependencies_of_all_tests() {
     let all = packages("--workspace");
     for arguments in ["-e no-dev", "-p node", "-p storage", "-p cluster", "-p tests"] {
         let other = packages(arguments).difference(&all).cloned().collect();
-        assert_none(&format!("{arguments} has other features; see features/Cargo.toml"), other);
+        assert_none(&format!("{arguments} has other features; see tests/features"), other);
     }
 }
 
