@@ -3,6 +3,7 @@ ARG RUST=rust:1.95-bookworm
 # A base needs glibc 2.36 or later and libgcc_s.so.1. It needs no shell.
 ARG BASE=debian:bookworm-slim
 
+# deploy/release replaces this stage with a folder that has the same files.
 FROM ${RUST} AS build
 WORKDIR /src
 COPY . .
@@ -12,10 +13,12 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     cargo build --release --locked -p node \
     && install -D target/release/granary /out/granary \
     && strip --strip-debug /out/granary \
+    && install -D -m 644 -t /out/doc LICENSE \
     && mkdir /out/data
 
 FROM ${BASE}
 COPY --from=build /out/granary /usr/bin/granary
+COPY --from=build /out/doc /usr/share/doc/granary
 # For buckets behind TLS.
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt
 # A new volume takes its owner from this directory.

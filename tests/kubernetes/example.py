@@ -1,6 +1,7 @@
 """Checks that run the commands of the guide for KIND."""
 
 import json
+import os
 import re
 import time
 import urllib.request
@@ -30,7 +31,12 @@ def install(release: Release) -> None:
     wait("the CRDs are established", lambda: shell(established))
     background(prometheus_operator.run, release.api)
     shell(block("Start MinIO"))
-    shell(block("Install granary"))
+    if chart := os.environ.get("RELEASED_CHART"):
+        shell(block("Install granary").replace("deploy/helm/granary", chart))
+        # The test's own image has the same name, but not this file.
+        release.kubectl("exec granary-0 -- ls /usr/share/doc/granary/DEPENDENCIES.txt")
+    else:
+        shell(block("Install granary"))
     shell(block("Start a Prometheus for each tenant"))
     with running(block("Forward the port")):
         check_table()

@@ -35,6 +35,11 @@ def passes(name: str, claims: list[str], options: argparse.Namespace) -> bool:
         up = [cluster, "up", folder, options.granary, str(SUITES[name].machines)]
         if subprocess.call(up) != 0:
             return False
+        if options.release:
+            [image] = options.release.glob("*-image-*.tar")
+            [chart] = options.release.glob("*.tgz")
+            subprocess.check_call([cluster, "load", folder, image])
+            os.environ["RELEASED_CHART"] = str(chart.resolve())
         print(f"the cluster for {name} is ready ({time.monotonic() - began:.1f} s)")
         suite = [sys.executable, "-Bu", str(HERE / "suite.py"), options.granary, *claims]
         return subprocess.call([cluster, "in", folder, *suite]) == 0
@@ -51,6 +56,7 @@ def main() -> int:
     parser.add_argument("--nightly", dest="form", action="store_const", const=NIGHTLY)
     parser.add_argument("--long", dest="form", action="store_const", const=LONG)
     parser.add_argument("--logs", metavar="FOLDER", help="keep the logs of all programs there")
+    parser.add_argument("--release", type=pathlib.Path, help="install its image and chart")
     parser.add_argument("granary", type=os.path.realpath)
     parser.add_argument("words", nargs="*", help="run the checks with one of these in their name")
     options = parser.parse_args()

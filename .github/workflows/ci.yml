@@ -1,0 +1,48 @@
+# Runs the parts of .ci/run as parallel jobs. docs/dev/testing.md describes them.
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  workflow_call:
+
+permissions:
+  contents: read
+
+jobs:
+  check:
+    name: ${{ matrix.parts }}
+    strategy:
+      fail-fast: false
+      matrix:
+        parts:
+          - format scripts dependencies ui deploy
+          - browser pods packages
+          - lints
+          - tests
+          - simulation
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      # .ci/install needs Debian 12, and some tests mount file systems.
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # Some checks read the files of earlier releases.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 20
+      - uses: mamba-org/setup-micromamba@v2
+      - name: Prepare the container
+        run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          rustup component add clippy rustfmt
+      - uses: Swatinem/rust-cache@v2
+        with:
+          key: ${{ strategy.job-index }}
+      - run: .ci/run ${{ matrix.parts }}
