@@ -112,6 +112,8 @@ def commands(release: Release) -> None:
     def has_read_again() -> bool:
         # A change of the pod makes the kubelet update its volumes at once.
         release.kubectl(f"annotate --overwrite pod granary-0 test/time={time.time()}")
+        # A node looks at the file only when it uses the bucket.
+        shell(f"{granary} snapshot")
         return "the credentials were read again" in release.kubectl("logs granary-0")
 
     wait("the node reads the changed Secret", has_read_again, pause_seconds=1)

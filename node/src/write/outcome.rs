@@ -333,7 +333,8 @@ mod tests {
         let text = rejection_text(&rejections);
         let line = text.lines().next().unwrap();
         assert!(line.starts_with("1 samples conflict with earlier ones;"), "{line}");
-        assert!(line.contains("m{}: another value") && !text.contains("never"), "{text}");
+        let reason = "m{}: duplicate sample for timestamp: another value";
+        assert!(line.contains(reason) && !text.contains("never"), "{text}");
         let mut both = Rejections::default();
         both.add(2, || "too old".to_owned());
         both.merge(rejections);

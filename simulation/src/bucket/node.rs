@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
@@ -14,6 +13,7 @@ use storage::bucket::compaction::{self, Job, JobContext, JobError, Rules};
 use storage::bucket::{BucketIndex, delete_block, upload};
 use storage::merge::Workplace;
 use storage::objstore::Bucket;
+use tokio::runtime::Builder;
 use ulid::Ulid;
 
 use super::model::{Piece, options, write_pieces};
@@ -37,14 +37,11 @@ impl Task {
     }
 }
 
-/// Runs a future to its end, with nothing else in between.
+/// Runs a future to its end, with nothing else in between. Its pauses, such as those of a throttled
+/// listing, take no time.
 pub fn finish<T>(future: impl Future<Output = T>) -> T {
-    let mut future = pin!(future);
-    loop {
-        if let Poll::Ready(value) = future.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
-            return value;
-        }
-    }
+    let runtime = Builder::new_current_thread().enable_time().start_paused(true).build();
+    runtime.expect("a runtime without I/O always starts").block_on(future)
 }
 
 /// See the module.

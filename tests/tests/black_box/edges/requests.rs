@@ -53,7 +53,9 @@ fn wrong_methods_and_paths_get_the_statuses_of_prometheus() {
     let cluster = node_with_users();
     let at = cluster.nodes[0].at;
     for (port, method, path, user, status, allowed) in [
-        (at.http, "POST", "/api/v1/label/job/values", READER, 405, Some("GET")),
+        (at.http, "POST", "/api/v1/metadata", READER, 405, Some("GET")),
+        // Prometheus has only GET here, but Grafana's selectors can be too long for a URL.
+        (at.http, "PUT", "/api/v1/label/job/values", READER, 405, Some("GET, POST")),
         (at.http, "PUT", "/api/v1/query", READER, 405, Some("GET, POST")),
         (at.http, "POST", "/graph", READER, 405, Some("GET")),
         (at.write, "GET", write::RECEIVE, WRITER, 405, Some("POST")),

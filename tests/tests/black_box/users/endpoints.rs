@@ -89,6 +89,9 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/label/job/values", Kind::Data, 200),
     ("/api/v1/label/tenant_id/values", Kind::Data, 200),
     ("/api/v1/metadata", Kind::Data, 200),
+    ("/api/v1/cardinality/label_names", Kind::Data, 200),
+    ("/api/v1/cardinality/label_values", Kind::Data, 200),
+    ("/api/v1/cardinality/active_series", Kind::Data, 200),
     ("/api/v1/status/tsdb", Kind::Data, 200),
     ("/api/v1/status/usage", Kind::Data, 200),
     ("/api/v1/read", Kind::Data, 200),
@@ -256,8 +259,11 @@ fn ask(node: &Node, token: &str, path: &str, kind: Kind, named: &[(&str, &str)])
     }
     let now = now_ms();
     let times = format!("start={}&end={}&step=60", seconds(now - 300_000), seconds(now));
-    let takes_selectors = ["/api/v1/series", "/federate"].contains(&path);
-    let selector = if takes_selectors { "match%5B%5D=up" } else { "query=up" };
+    let selector = match path {
+        "/api/v1/series" | "/federate" => "match%5B%5D=up",
+        _ if path.starts_with("/api/v1/cardinality/") => "selector=up&label_names%5B%5D=job",
+        _ => "query=up",
+    };
     let is_post = matches!(kind, Kind::Change | Kind::Destruction | Kind::Deletion)
         || path.ends_with("/cancel");
     let path = format!("{path}?{selector}&{times}");
