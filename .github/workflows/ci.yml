@@ -26,7 +26,7 @@ jobs:
     timeout-minutes: 60
     container:
       # .ci/install needs Debian 12, and some tests mount file systems.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -36,8 +36,12 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - uses: mamba-org/setup-micromamba@v2
+      - name: Install Python
+        run: |
+          micromamba create -q -y -p /opt/python -c conda-forge "python=$(cat .python-version)"
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - name: Prepare the container
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"

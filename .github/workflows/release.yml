@@ -28,7 +28,7 @@ jobs:
     timeout-minutes: 60
     container:
       # The binary needs this glibc or a later one. buildah needs the privileges.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5
@@ -36,6 +36,10 @@ jobs:
           persist-credentials: false
       - run: deploy/publish "$GITHUB_REF_NAME"
       - uses: mamba-org/setup-micromamba@v2
+      - name: Install Python
+        run: |
+          micromamba create -q -y -p /opt/python -c conda-forge "python=$(cat .python-version)"
+          echo /opt/python/bin >>"$GITHUB_PATH"
       - run: .ci/install release
       - run: . .ci/common && deploy/release --image "${IMAGE,,}"
       - run: target/release/granary demo --once

@@ -75,8 +75,7 @@ pub fn main(process: Process) -> ExitCode {
 
 /// Runs the command that the arguments of the process ask for.
 pub fn main_with(run_node: &dyn Fn(Config) -> RunFuture, wall_clock_ms: fn() -> i64) -> ExitCode {
-    // An error means that a provider is installed already, and any provider will do.
-    rustls::crypto::ring::default_provider().install_default().ok();
+    crate::client::tls::install_provider();
     run(std::env::args_os(), run_node, wall_clock_ms)
 }
 

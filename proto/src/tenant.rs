@@ -90,7 +90,7 @@ impl fmt::Display for TenantName {
 
 impl fmt::Debug for TenantName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?}", &self.0)
+        write!(f, "{:?}", self.0)
     }
 }
 

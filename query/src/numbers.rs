@@ -134,7 +134,7 @@ pub(crate) fn write_integer(out: &mut Vec<u8>, mut value: u64) {
 struct Decimal {
     negative: bool,
     /// Significant digits.
-    digits: SmallVec<[u8; 24]>,
+    digits: SmallVec<u8, 24>,
     /// Number of digits before the decimal point; negative for zeros after it.
     point: i32,
 }
@@ -147,7 +147,7 @@ impl Decimal {
         let (mantissa, exponent) = text.split_once('e').unwrap_or((text, "0"));
         let exponent: i32 = exponent.parse().expect("ryu writes an integer exponent");
         let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-        let mut digits: SmallVec<[u8; 24]> = whole.bytes().chain(fraction.bytes()).collect();
+        let mut digits: SmallVec<u8, 24> = whole.bytes().chain(fraction.bytes()).collect();
         let zeros = digits.iter().take_while(|digit| **digit == b'0').count();
         digits.drain(..zeros);
         while digits.last() == Some(&b'0') {

@@ -51,7 +51,7 @@ pub(crate) fn present_mut(values: &mut [f64]) -> impl Iterator<Item = (usize, &m
 }
 
 /// The label ids of one row; on the stack for usual series.
-pub(crate) type RowLabels = SmallVec<[PairId; 16]>;
+pub(crate) type RowLabels = SmallVec<PairId, 16>;
 
 /// One series over all steps. The receiver of a row may change its values.
 pub(crate) struct Row<'r> {

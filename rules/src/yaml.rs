@@ -27,6 +27,9 @@ pub fn documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
         // The parser would take `1` and `01` for one key. The readers of maps look for duplicates.
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
         strict_booleans: true,
+        // Templates quote numbers, and earlier releases accepted that.
+        coerce_quoted_scalars: true,
+        reject_tagged_field_names: false,
         non_finite_float_policy: NonFiniteFloatPolicy::AsString,
         emit_comments: false,
         with_snippet: false,

@@ -78,7 +78,7 @@ pub(crate) fn object_path(ulid: Ulid, name: &str) -> ObjectPath {
 /// The reverse of [`object_path`]; `None` for objects that are no file of a block.
 fn parse_object_path(path: &ObjectPath) -> Option<(Ulid, &str)> {
     let (ulid, name) = path.as_ref().split_once('/')?;
-    Some((Ulid::from_string(ulid).ok()?, name)).filter(|_| path.filename() != Some(FOLDER_OBJECT))
+    (path.filename() != Some(FOLDER_OBJECT)).then_some((Ulid::from_string(ulid).ok()?, name))
 }
 
 pub(crate) fn failed(

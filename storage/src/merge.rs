@@ -5,6 +5,8 @@
 //! one segment of the result are on the disk at a time. The result exists once its `meta.json`
 //! does.
 
+#![expect(clippy::result_large_err, reason = "the fields of `MergeError` are public")]
+
 mod compare;
 pub mod disk;
 pub(crate) mod downsample;

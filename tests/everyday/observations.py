@@ -5,7 +5,7 @@ import json
 import pathlib
 import threading
 from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 FOLDER = "observations"
 # Each tenant with the Prometheus servers that have its samples. vmagent also writes to `mirror`.
@@ -138,7 +138,6 @@ class Observations:
 Observation = (
     Phase | Outage | Plan | Failover | Restart | Comparison | History | Notification | Breakdown
 )
-T = TypeVar("T")
 LOCK = threading.Lock()
 
 
@@ -147,7 +146,7 @@ def save(observation: Observation) -> None:
         file.write(json.dumps(vars(observation), separators=(",", ":")) + "\n")
 
 
-def read(out: pathlib.Path, kind: type[T]) -> Iterator[T]:
+def read[T](out: pathlib.Path, kind: type[T]) -> Iterator[T]:
     if (path := out / FOLDER / f"{kind.__name__}.jsonl").exists():
         with path.open() as file:
             # An interrupted run may leave half a line.

@@ -197,7 +197,7 @@ def refusals(release: Release) -> None:
 
 
 @contextlib.contextmanager
-def unready(release: Release, pod: str) -> Generator[None, None, None]:
+def unready(release: Release, pod: str) -> Generator[None]:
     """The liveness probe allows this for a minute."""
     cluster.signal(release.pods()[pod], "SIGSTOP")
     try:
@@ -224,7 +224,7 @@ def one_pod_down(release: Release) -> None:
 
 
 @contextlib.contextmanager
-def full_machine(release: Release) -> Generator[None, None, None]:
+def full_machine(release: Release) -> Generator[None]:
     """It counts for the spread, but no pod can move there, as with a volume in another zone."""
     cluster.run("on", "2 full")
     try:

@@ -25,7 +25,7 @@ PROBE = 'count(count_over_time({__name__="up"}[1h]))'
 
 
 @contextlib.contextmanager
-def under_load(release: Release, reader: str = "granary") -> Generator[None, None, None]:
+def under_load(release: Release, reader: str = "granary") -> Generator[None]:
     """Meanwhile no write is refused and no answer warns; afterwards no sample is missing.
 
     `reader` is the Service that answers the generator's queries.

@@ -105,7 +105,7 @@ class Client:
 
 
 @contextlib.contextmanager
-def under_strict_load(release: Release, tenants: list[str]) -> Generator[None, None, None]:
+def under_strict_load(release: Release, tenants: list[str]) -> Generator[None]:
     """Meanwhile no request fails, and each query counts all acknowledged samples."""
     clients = [Client(release, tenant) for tenant in tenants]
     is_over = threading.Event()

@@ -18,15 +18,10 @@ pub fn granary() -> PathBuf {
         return repository().join(named);
     }
     let test = std::env::current_exe().expect("a test knows its own file");
-    // <target>/<profile>/deps/<test>
-    let profile = test.parent().and_then(Path::parent).expect("cargo puts tests in deps/");
-    let binary = profile.join("granary");
-    assert!(
-        binary.is_file(),
-        "{} is not there: run the tests with `cargo test --workspace`, which builds it",
-        binary.display()
-    );
-    binary
+    // How deep a test lies below the folder of its profile depends on the version of cargo.
+    let mut candidates = test.ancestors().map(|folder| folder.join("granary"));
+    let binary = candidates.find(|path| path.is_file());
+    binary.expect("granary is not built: run the tests with `cargo test --workspace`")
 }
 
 /// The root folder of this repository.

@@ -21,9 +21,8 @@ mod reads;
 mod routes;
 
 /// Our crates with those of ours that each may depend on; the arrows of ARCHITECTURE.md.
-const ARROWS: [(&str, &[&str]); 12] = [
+const ARROWS: [(&str, &[&str]); 11] = [
     ("tests/features", &[]),
-    ("cluster/no-histograms", &[]),
     ("proto", &[]),
     ("journal", &[]),
     ("cluster", &["proto", "journal"]),

@@ -10,14 +10,14 @@ use openraft::OptionalSend;
 use openraft::errors::{RPCError, ReplicationClosed, StreamingError, Unreachable};
 use openraft::network::{RPCOption, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, VoteRequest, VoteResponse,
 };
 use proto::NodeId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tonic::Status;
 
-use super::types::{Peer, Snapshot, SnapshotData, SnapshotMeta, TypeConfig, Vote};
+use super::types::{LogId, Peer, Snapshot, SnapshotData, SnapshotMeta, TypeConfig, Vote};
 use crate::peers::{Method, Peers};
 use crate::wire;
 
@@ -28,6 +28,43 @@ pub struct SnapshotMessage {
     pub vote: Vote,
     /// The last entry and the membership of the image.
     pub meta: SnapshotMeta,
+}
+
+/// A follower's response to entries. All releases read this form, which has no conflict hint.
+#[derive(Debug, Serialize, Deserialize)]
+pub enum AppendResponse {
+    /// It has all of them.
+    Success,
+    /// It lacks the entry before them.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<TypeConfig>> for AppendResponse {
+    fn from(result: AppendResult<TypeConfig>) -> AppendResponse {
+        match result {
+            Ok(_) => AppendResponse::Success,
+            Err(AppendError::Conflict { .. }) => AppendResponse::Conflict,
+            Err(AppendError::HigherVote(vote)) => AppendResponse::HigherVote(vote),
+        }
+    }
+}
+
+impl AppendResponse {
+    /// `None` for a conflict with entries that have none before them, which no follower reports.
+    pub fn into_result(
+        self,
+        previous: Option<LogId>,
+        last: Option<LogId>,
+    ) -> Option<AppendResult<TypeConfig>> {
+        Some(match self {
+            AppendResponse::Success => Ok(last),
+            AppendResponse::Conflict => {
+                Err(AppendError::Conflict { log_id: previous?, hint: None })
+            }
+            AppendResponse::HigherVote(vote) => Err(AppendError::HigherVote(vote)),
+        })
+    }
 }
 
 /// Makes connections to members.
@@ -88,8 +125,11 @@ impl RaftNetworkV2<TypeConfig> for Connection {
         &mut self,
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        Ok(self.call(Method::AppendEntries, &request, option.soft_ttl()).await?)
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
+        let response: AppendResponse =
+            self.call(Method::AppendEntries, &request, option.soft_ttl()).await?;
+        let result = response.into_result(request.prev_log_id, request.last_log_id());
+        Ok(result.ok_or_else(|| Unreachable::from_string("a conflict before the first entry"))?)
     }
 
     async fn vote(

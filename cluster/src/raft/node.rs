@@ -20,7 +20,7 @@ use tonic::Status;
 
 use super::log::{LogOptions, RaftLog};
 use super::machine::Machine;
-use super::network::{Network, SnapshotMessage};
+use super::network::{AppendResponse, Network, SnapshotMessage};
 use super::snapshot::SnapshotFile;
 use super::standing::{EntryId, LogOutline, Standing, term_of};
 use super::types::{Peer, Rt, Snapshot, TypeConfig, config};
@@ -295,7 +295,7 @@ impl RaftNode {
             Method::AppendEntries => {
                 let answer = self.raft.append_entries(wire::decode(payload)?).await;
                 self.update_election_eligibility();
-                reply(answer)
+                reply(answer.map(AppendResponse::from))
             }
             Method::Vote => {
                 reply(self.raft.vote(self.check_candidate(wire::decode(payload)?)?).await)

@@ -13,6 +13,7 @@ use journal::files::Files;
 use journal::files::faulty::{FaultyFiles, Operation};
 use journal::files::memory::{Crash, MemoryFiles};
 use openraft::entry::RaftEntry;
+use openraft::raft::{AppendError, VoteRequest};
 use openraft::storage::{IOFlushed, RaftLogReader, RaftLogStorage, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::vote::RaftLeaderId;
@@ -23,6 +24,7 @@ use tokio::sync::watch;
 
 use super::log::{LogOptions, RaftLog};
 use super::machine::Machine;
+use super::network::AppendResponse;
 use super::snapshot::{Applied, SnapshotFile};
 use super::types::{Entry, LogId, Rt, TypeConfig, Vote};
 use crate::error::{ClusterError, Result};
@@ -431,4 +433,28 @@ async fn a_restarted_node_takes_no_lease_from_a_deposed_leader() {
         }
         assert_eq!(membership.lease.valid(), gives_lease, "node {leader} in term {term}");
     }
+}
+
+/// The texts are those of release 0.6, and a rolling update needs them in both directions.
+#[test]
+fn messages_keep_their_form() {
+    let [previous, last] = [Some(id(1, 4)), Some(id(1, 6))];
+    for (result, text) in [
+        (Ok(last), r#""Success""#),
+        (Err(AppendError::Conflict { log_id: id(1, 4), hint: None }), r#""Conflict""#),
+        (
+            Err(AppendError::HigherVote(Vote::new(2, 7))),
+            r#"{"HigherVote":{"leader_id":{"term":2,"node_id":7},"committed":false}}"#,
+        ),
+    ] {
+        assert_eq!(serde_json::to_string(&AppendResponse::from(result.clone())).unwrap(), text);
+        let read: AppendResponse = serde_json::from_str(text).unwrap();
+        assert_eq!(read.into_result(previous, last), Some(result));
+    }
+    assert_eq!(AppendResponse::Conflict.into_result(None, last), None);
+
+    let text = r#"{"vote":{"leader_id":{"term":2,"node_id":7},"committed":false},
+        "last_log_id":null,"leadership_transfer":false}"#;
+    let read: VoteRequest<TypeConfig> = serde_json::from_str(text).unwrap();
+    assert_eq!(read, VoteRequest::new(Vote::new(2, 7), None));
 }

@@ -110,6 +110,10 @@ pub(super) fn obstacle(cluster: &Cluster, blocks: &Blocks) -> Option<String> {
 }
 
 fn other_tenant_label(cluster: &Cluster, state: &ClusterState) -> Option<String> {
+    // Once the cluster has agreed on a name, a node with another one ends.
+    if state.settings.tenant_label.is_some() {
+        return None;
+    }
     let own = &state.settings.of_nodes.get(&cluster.node_id())?.tenant_label;
     let mut others = state.settings.of_nodes.iter();
     let (node, other) = others.find(|(_, other)| other.tenant_label != *own)?;
@@ -117,6 +121,4 @@ fn other_tenant_label(cluster: &Cluster, state: &ClusterState) -> Option<String>
         "--receive.tenant-label-name is {own} here and {} on node {node}: all nodes need one name",
         other.tenant_label
     ))
-    // Once the cluster has agreed on a name, a node with another one ends.
-    .filter(|_| state.settings.tenant_label.is_none())
 }

@@ -1,5 +1,7 @@
 //! What the jobs on the disk and in the bucket share: a thread, a disk, memory, and retries.
 
+#![expect(clippy::result_large_err, reason = "the fields of `JobError` are public")]
+
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;

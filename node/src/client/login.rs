@@ -165,8 +165,7 @@ impl Http {
         config: &HttpConfig,
         folder: &Path,
     ) -> Result<Http, String> {
-        // An error means that the process has a provider already, which serves as well.
-        rustls::crypto::ring::default_provider().install_default().ok();
+        super::tls::install_provider();
         let transport = Transport::new(&config.tls_config, config.proxy_url.as_deref(), folder)?;
         match (&config.oauth2, authorization(config, folder)?) {
             (None, header) => transport.client(builder(), header).map(Http::Fixed),

@@ -6,8 +6,9 @@ use std::sync::{Arc, OnceLock};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::ring::default_provider;
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -18,6 +19,16 @@ use rustls::{
 };
 
 type Certificates = Vec<CertificateDer<'static>>;
+
+#[expect(deprecated, reason = "ring has no post-quantum key exchange; see deny.toml")]
+pub(crate) fn provider() -> Arc<CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Gives libraries a provider. It does nothing if the process has one, and any will do.
+pub(crate) fn install_provider() {
+    Arc::unwrap_or_clone(provider()).install_default().ok();
+}
 
 /// The servers that a client accepts.
 #[derive(Debug)]
@@ -36,7 +47,7 @@ impl Trust {
         versions: &[&'static SupportedProtocolVersion],
         own: Option<&[String; 2]>,
     ) -> Result<ClientConfig, String> {
-        let provider = Arc::new(default_provider());
+        let provider = provider();
         let builder = ClientConfig::builder_with_provider(provider.clone());
         let builder = builder.with_protocol_versions(versions).map_err(|it| it.to_string())?;
         let builder = builder.dangerous().with_custom_certificate_verifier(self.verifier());
@@ -53,7 +64,7 @@ impl Trust {
     }
 
     pub(crate) fn verifier(self) -> Arc<dyn ServerCertVerifier> {
-        let algorithms = default_provider().signature_verification_algorithms;
+        let algorithms = provider().signature_verification_algorithms;
         Arc::new(Verifier { trust: self, loaded: OnceLock::new(), algorithms })
     }
 

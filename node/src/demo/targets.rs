@@ -205,7 +205,7 @@ impl Feeder {
     pub(super) async fn run(&self) {
         let mut tick = tokio::time::interval(ROUND_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        for round in 0.. {
+        for round in 0..u64::MAX {
             tick.tick().await;
             let (now_ms, with_metadata) = ([(self.now_ms)()], round % METADATA_ROUNDS == 0);
             let writes = (0..self.targets.len()).map(|at| self.write(at, &now_ms, with_metadata));

@@ -6,8 +6,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use ring::digest::{Context, SHA256};
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::ring::default_provider;
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -23,6 +22,7 @@ use rustls::{
 
 use super::loaded::{first_end, short_hash};
 use super::tls::algorithms;
+use crate::client::tls::provider;
 use crate::config::read_bytes;
 use crate::tenants::certificate::{TenantField, alternative_names};
 use crate::tenants::users::Users;
@@ -194,7 +194,7 @@ impl Keys {
         let key = Pem::of("key", &files.key_file, &files.inline.key, read)?;
         let key = PrivateKeyDer::from_pem_slice(&key.bytes)
             .map_err(|error| format!("{} has no private key: {error}", key.name))?;
-        let own = CertifiedKey::from_der(cert.certificates()?, key, &default_provider())
+        let own = CertifiedKey::from_der(cert.certificates()?, key, &provider())
             .map_err(|error| format!("{} and its key: {error}; {SUPPORTED_KEYS}", cert.name))?;
         let clients = if files.requires_any_certificate { None } else { Some(by_ca(files, read)?) };
         Ok(Keys { own: Arc::new(own), clients, allowed_names: files.allowed_names.clone() })
@@ -253,10 +253,6 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
     let name = path.display().to_string();
     let bytes = read_bytes(path).map_err(|error| format!("{name}: {error}"))?;
     Pem { name, bytes }.certificates()
-}
-
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(default_provider())
 }
 
 /// TLS of the HTTP ports. Each handshake goes by the newest certificates.

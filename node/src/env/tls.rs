@@ -13,7 +13,7 @@ use std::{fmt, io};
 use parking_lot::{Mutex, RwLock};
 use ring::hkdf;
 use rustls::client::AlwaysResolvesClientRawPublicKeys;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName};
 use rustls::server::{AlwaysResolvesServerRawPublicKeys, WebPkiClientVerifier};
@@ -27,6 +27,7 @@ use super::clients::certificates;
 use super::loaded::{first_end, short_hash};
 use super::trust::{SameKey, SameName};
 use crate::client::tls::Trust;
+use crate::client::tls::provider;
 use crate::config::{PeerPki, PeerTrust, read_bytes, read_file};
 
 /// Fewest characters of a secret: as many as 16 random bytes have in hexadecimal digits.
@@ -161,10 +162,6 @@ fn secrets(path: &Path) -> Result<Vec<String>, Reason> {
     if secrets.is_empty() { Err(format!("{flag} is empty; {remedy}")) } else { Ok(secrets) }
 }
 
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 /// The key that everyone with this secret has.
 fn key_of(secret: &str) -> Result<Arc<CertifiedKey>, Reason> {
     let derived = hkdf::Salt::new(hkdf::HKDF_SHA256, b"granary").extract(secret.as_bytes());
@@ -199,7 +196,7 @@ fn by_secrets(secrets: &[String]) -> Result<Sides, Reason> {
 }
 
 pub(super) fn algorithms() -> WebPkiSupportedAlgorithms {
-    rustls::crypto::ring::default_provider().signature_verification_algorithms
+    provider().signature_verification_algorithms
 }
 
 fn by_certificates(pki: &PeerPki) -> Result<Sides, Reason> {

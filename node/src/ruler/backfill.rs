@@ -275,7 +275,7 @@ impl Ruler {
         let Some(read) = rules.read else { return };
         plan.read_from_ms = plan.read_from_ms.min(read.start_ms);
         let sources = SourceTenants::of(&definition.group, self.tenant_label()).ok().flatten();
-        let own = Some(&definition.tenant).filter(|_| sources.is_none());
+        let own = sources.is_none().then_some(&definition.tenant);
         let state = self.cluster.state();
         let pending = state.series_deletions().filter(|deletion| {
             let tenant = deletion.tenant.as_str();

@@ -22,7 +22,7 @@ pub(super) struct Permit(());
 impl Permit {
     pub(super) fn acquire() -> Option<Permit> {
         let more = |count| (count < PERMITS_MAX).then_some(count + 1);
-        PERMITS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok().map(|_| Permit(()))
+        PERMITS.try_update(Ordering::Relaxed, Ordering::Relaxed, more).ok().map(|_| Permit(()))
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) fn pack(key: &GroupKey, group: &Group) -> Result<Arc<str>, String> {
     if group.interval_ms.is_some_and(|interval_ms| interval_ms % 1000 != 0) {
         return Err("interval must be in whole seconds".to_owned());
     }
-    let compressed = lz4_flex::compress_prepend_size(group.spec.to_json().as_bytes());
+    let compressed = lz4_flex::block::compress_prepend_size(group.spec.to_json().as_bytes());
     let packed = BASE64_STANDARD.encode(compressed);
     key.check(&packed)?;
     Ok(packed.into())
@@ -29,7 +29,7 @@ pub(crate) fn spec_of(packed: &str) -> Result<GroupSpec, String> {
     let compressed = BASE64_STANDARD.decode(packed).map_err(|error| error.to_string())?;
     let (length, block) =
         lz4_flex::block::uncompressed_size(&compressed).map_err(|e| e.to_string())?;
-    let json = lz4_flex::decompress(block, length.min(GROUP_BYTES_MAX * EXPANSION_MAX));
+    let json = lz4_flex::block::decompress(block, length.min(GROUP_BYTES_MAX * EXPANSION_MAX));
     GroupSpec::from_json(&String::from_utf8_lossy(&json.map_err(|error| error.to_string())?))
 }
 

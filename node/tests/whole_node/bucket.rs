@@ -43,7 +43,7 @@ struct Directories {
 
 impl Directories {
     fn new(tenant_label: &'static str) -> Directories {
-        rustls::crypto::ring::default_provider().install_default().ok();
+        crate::install_tls_provider();
         let folder = tempfile::tempdir().expect("a temporary directory");
         let directories = Directories { folder, tenant_label, compact: CompactMode::Auto };
         for path in [directories.bucket(), directories.disk()] {

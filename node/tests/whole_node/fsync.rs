@@ -109,7 +109,7 @@ async fn still_waits(answer: &mut tokio::task::JoinHandle<u16>, why: &str) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn no_2xx_leaves_before_two_nodes_have_fsynced() {
-    rustls::crypto::ring::default_provider().install_default().ok();
+    crate::install_tls_provider();
     let [a, b] = two_nodes().await;
     assert_eq!(write(&a.node, 1.0).await.expect("the client lives"), 204, "nothing is held");
 

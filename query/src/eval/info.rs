@@ -21,7 +21,7 @@ const IDENTIFYING: [&str; 2] = ["instance", "job"];
 
 /// The info series that a series gets its labels from at some step: one at most of each info
 /// metric.
-type Chosen = SmallVec<[usize; 4]>;
+type Chosen = SmallVec<usize, 4>;
 
 /// Replaces the time of a sample that is a histogram.
 const HISTOGRAM: f64 = f64::INFINITY;

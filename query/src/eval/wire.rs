@@ -48,7 +48,7 @@ impl Partial {
         };
         let Context { names, notes, counts, pieces } = context;
         let pairs = (0..names.pairs_len() as PairId).map(|pair| names.pair(pair)).collect();
-        postcard::to_allocvec(&Encoded { pairs, notes, counts, pieces, values }).map_err(invalid)
+        postcard::to_vec(&Encoded { pairs, notes, counts, pieces, values }).map_err(invalid)
     }
 
     /// The inverse of [`Partial::encode`].
@@ -70,6 +70,6 @@ impl Partial {
     }
 }
 
-fn invalid(error: postcard::Error) -> QueryError {
+fn invalid(error: impl std::fmt::Display) -> QueryError {
     QueryError::execution(format!("encoding a part of the query: {error}"))
 }

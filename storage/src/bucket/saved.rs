@@ -397,7 +397,7 @@ fn encode(blocks: &[Arc<ListedBlock>]) -> Result<Bytes, StorageError> {
         written.map_err(|error| StorageError::Invalid(error.to_string()))?;
         lines.push(b'\n');
     }
-    Ok(lz4_flex::compress_prepend_size(&lines).into())
+    Ok(lz4_flex::block::compress_prepend_size(&lines).into())
 }
 
 /// The checksum was right, so the length at the front is, too.
@@ -406,7 +406,7 @@ fn decode(
     bytes: &[u8],
     labels: &Mutex<KnownLabels>,
 ) -> Result<Vec<Arc<ListedBlock>>, StorageError> {
-    let lines = lz4_flex::decompress_size_prepended(bytes);
+    let lines = lz4_flex::block::decompress_size_prepended(bytes);
     let lines = lines.map_err(|error| StorageError::corrupt(name, error.to_string()))?;
     let mut blocks = Vec::new();
     for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {

@@ -272,7 +272,7 @@ impl Series {
 
 /// The exemplars of a chunk that [`Head::select_exemplars`] gave; `None` if it is no such chunk.
 pub fn exemplars_in(chunk: ChunkView<'_>) -> Option<Vec<Exemplar>> {
-    let mut rest = Some(chunk.data).filter(|_| chunk.encoding == ENCODING_EXEMPLARS)?;
+    let mut rest = (chunk.encoding == ENCODING_EXEMPLARS).then_some(chunk.data)?;
     let mut exemplars = Vec::new();
     while !rest.is_empty() {
         exemplars.push(Exemplar::take(&mut rest)?);

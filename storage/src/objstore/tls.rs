@@ -5,6 +5,7 @@ use std::sync::Arc;
 use reqwest::{ClientBuilder, Identity};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -17,6 +18,11 @@ use super::{invalid, read_named};
 use crate::StorageError;
 
 const SECTION: &str = "config.http_config.tls_config";
+
+#[expect(deprecated, reason = "ring has no post-quantum key exchange; see deny.toml")]
+pub(super) fn provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 /// The store at the other end.
 #[derive(Clone, Copy)]
@@ -91,7 +97,9 @@ impl TlsFiles {
                 Identity::from_pem(&own.pem).map_err(|error| fault("key_file", error))?;
             return Ok(client.identity(identity));
         };
-        let config = ClientConfig::builder()
+        let config = ClientConfig::builder_with_provider(provider().into())
+            .with_safe_default_protocol_versions()
+            .expect("ring supports them")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier));
         let config = match own {
@@ -109,8 +117,7 @@ impl TlsFiles {
         let key_pem = read_pem("key_file", &self.key_file)?;
         let key = PrivateKeyDer::from_pem_slice(&key_pem)
             .map_err(|_| fault("key_file", format!("{} has no key in PEM", self.key_file)))?;
-        let provider = rustls::crypto::ring::default_provider();
-        rustls::sign::CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider)
+        rustls::sign::CertifiedKey::from_der(chain.clone(), key.clone_key(), &provider())
             .map_err(|error| fault("key_file", format!("it does not fit cert_file: {error}")))?;
         Ok(Some(OwnCertificate { chain, key, pem: [chain_pem, key_pem].join(&b'\n') }))
     }
@@ -119,8 +126,9 @@ impl TlsFiles {
         let (trusted, _) = read_certificates("ca_file", &self.ca_file)?;
         let mut roots = RootCertStore::empty();
         roots.add_parsable_certificates(trusted.iter().cloned());
-        let chains = WebPkiServerVerifier::builder(Arc::new(roots)).build();
+        let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider().into());
         let chains = chains
+            .build()
             .map_err(|_| fault("ca_file", format!("{} has no valid certificate", self.ca_file)))?;
         Ok(OwnCa { chains, trusted, server_name: self.server_name.clone() })
     }

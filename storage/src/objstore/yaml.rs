@@ -85,14 +85,16 @@ impl Reader<'_> {
             }
             let before = self.count;
             let (value, anchor) = match event {
-                Event::Scalar(text, style, anchor, tag) => {
-                    let value = scalar(&text, style, tag.as_deref());
-                    (value.ok_or_else(|| at_line(line, "it is no text in base64"))?, anchor)
+                Event::Scalar { value, style, anchor_id, tag, .. } => {
+                    let value = scalar(&value, style, tag.as_deref());
+                    (value.ok_or_else(|| at_line(line, "it is no text in base64"))?, anchor_id)
                 }
-                Event::SequenceStart(_, anchor, _) => (self.list(depth + 1)?, anchor),
-                Event::MappingStart(_, anchor, _) => (self.map(depth + 1)?, anchor),
-                Event::Alias(anchor) => return self.alias(anchor, line).map(Some),
-                Event::SequenceEnd | Event::MappingEnd | Event::StreamEnd => break,
+                Event::SequenceStart { anchor_id, .. } => (self.list(depth + 1)?, anchor_id),
+                Event::MappingStart { anchor_id, .. } => (self.map(depth + 1)?, anchor_id),
+                Event::Alias { anchor_id, .. } => return self.alias(anchor_id, line).map(Some),
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } | Event::StreamEnd { .. } => {
+                    break;
+                }
                 _ => continue,
             };
             self.count += 1;
@@ -163,7 +165,7 @@ fn merge(merged: &mut Map, node: &Rc<Node>) -> Result<(), StorageError> {
 
 /// `None` if it is `!!binary`, but no text.
 fn scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> Option<Value> {
-    let is_bare = style == ScalarStyle::Plain && tag.is_none();
+    let is_bare = matches!(style, ScalarStyle::Plain { .. }) && tag.is_none();
     let text = match tag.and_then(Tag::core_suffix) {
         Some("null") => return Some(Value::Null),
         None if is_bare && ["", "~", "null", "Null", "NULL"].contains(&text) => {

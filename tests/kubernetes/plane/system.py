@@ -8,7 +8,6 @@ import threading
 import time
 import traceback
 from collections.abc import Callable, Generator
-from typing import TypeVar
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[3]
 # `cluster in` sets the variable.
@@ -17,8 +16,6 @@ LOGS = FOLDER / "logs"
 COMMAND_SECONDS_MAX = 900
 # A kubelet can take 90 seconds to deliver a changed Secret.
 WAIT_SECONDS_MAX = 300
-
-Result = TypeVar("Result")
 
 # What background threads died of. Any entry fails the test.
 crashes: list[str] = []
@@ -56,7 +53,7 @@ def background(work: Callable[..., object], *arguments: object) -> threading.Thr
     return thread
 
 
-def wait(
+def wait[Result](
     what: str,
     probe: Callable[[], Result | None],
     pause_seconds: float = 0.2,
@@ -76,7 +73,7 @@ def wait(
 
 
 @contextlib.contextmanager
-def running(command: str) -> Generator[None, None, None]:
+def running(command: str) -> Generator[None]:
     """Runs a program in the background meanwhile."""
     with (LOGS / "programs").open("a") as log:
         process = subprocess.Popen(["bash", "-c", f"exec {command}"], stdout=log, stderr=log)

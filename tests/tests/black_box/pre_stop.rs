@@ -28,7 +28,9 @@ fn serve(folder: &Path, answers: Vec<(u16, &'static str)>) -> u16 {
     }
     let certificate = CertificateDer::from_pem_file(folder.join("api.crt")).expect("it was saved");
     let key = PrivateKeyDer::from_pem_file(folder.join("api.key")).expect("it was saved");
-    let config = ServerConfig::builder().with_no_client_auth();
+    let config = ServerConfig::builder_with_provider(tests::tls::provider());
+    let config = config.with_safe_default_protocol_versions().expect("ring supports them");
+    let config = config.with_no_client_auth();
     let config = Arc::new(config.with_single_cert(vec![certificate], key).expect("the key fits"));
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let port = listener.local_addr().expect("it listens").port();

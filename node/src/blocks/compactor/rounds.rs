@@ -1,5 +1,7 @@
 //! Runs this node's share of the jobs, in rounds: plan, work, list the bucket anew.
 
+#![expect(clippy::result_large_err, reason = "the fields of `JobError` are public")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 

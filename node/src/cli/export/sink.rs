@@ -223,7 +223,7 @@ impl Sink {
                     "stale markers, which OpenMetrics cannot hold. With --drop-stale-markers, \
                      series show for five minutes after their end",
                 );
-                fit.refuses_histograms = Some(
+                fit.refuses_histograms = (!arguments.get_flag("send-native-histograms")).then_some(
                     "native histograms, which OpenMetrics cannot hold: use --format=blocks, or \
                      --drop-native-histograms",
                 );
@@ -233,11 +233,10 @@ impl Sink {
                 Ok(Sink::Text(path.map(open).transpose()?, fit))
             }
             Target::Receiver(url) => {
-                fit.refuses_histograms = Some(
+                fit.refuses_histograms = (!arguments.get_flag("send-native-histograms")).then_some(
                     "native histograms, which some receivers drop without an error: give \
                      --send-native-histograms or --drop-native-histograms",
-                )
-                .filter(|_| !arguments.get_flag("send-native-histograms"));
+                );
                 Ok(Sink::Receiver(Sender::new(url, arguments, now_ms)?.into(), fit))
             }
         }

@@ -110,7 +110,7 @@ fn tenant(request: &HttpRequest, api: &QueryApi, rules: &RulesApi) -> Result<Ten
     }
     let only = match &caller.tenants {
         Tenants::Some(own) => own.first().filter(|_| own.len() == 1),
-        Tenants::All => Some(&rules.default_tenant).filter(|_| is_anonymous),
+        Tenants::All => is_anonymous.then_some(&rules.default_tenant),
     };
     let tenant = usual.or(mimir).or(only.cloned());
     let tenant = tenant

@@ -202,7 +202,7 @@ fn key_of(plan: &Plan, lookback_ms: i64, now_ms: i64, space: &QuerySpace) -> Opt
     let times_ms = [grid.step_ms, grid.start_ms.rem_euclid(grid.step_ms), lookback_ms];
     let request = (reader, names_of(scope), allowed, labels, resolution_max_ms);
     let all = (plan.query(), times_ms, range_class(grid, now_ms), request);
-    let bytes = postcard::to_allocvec(&all).expect("a vector has room");
+    let bytes = postcard::to_vec(&all).expect("a vector has room");
     Some(Key { payer: scope.named().cloned().collect(), bytes: bytes.into() })
 }
 

@@ -10,7 +10,7 @@ use tonic::Status;
 const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/7");
 
 pub(crate) fn versioned<T: Serialize>(value: &T) -> Versioned {
-    let value = postcard::to_allocvec(value).expect("a vector has room");
+    let value = postcard::to_vec(value).expect("a vector has room");
     Versioned { version: VERSION.to_owned(), value: value.into() }
 }
 

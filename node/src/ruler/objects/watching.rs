@@ -177,7 +177,7 @@ impl Watcher<'_> {
                 page => page?,
             };
             let Some(Page { metadata, items }) = page else {
-                limit = Some(limit / 8).filter(|_| limit > 1).ok_or_else(too_large)?.max(1);
+                limit = (limit > 1).then_some(limit / 8).ok_or_else(too_large)?.max(1);
                 continue;
             };
             for manifest in items {

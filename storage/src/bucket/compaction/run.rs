@@ -1,5 +1,7 @@
 //! Runs a job. The list behind it may be old, so each step that loses something asks the bucket.
 
+#![expect(clippy::result_large_err, reason = "the fields of `JobError` are public")]
+
 use futures::TryStreamExt;
 use object_store::path::Path as ObjectPath;
 use proto::tombstones::Tombstone;

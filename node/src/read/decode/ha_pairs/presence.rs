@@ -37,7 +37,7 @@ impl<'c> ServerSpans<'c> {
     pub fn of(server: Server, chunks: impl Iterator<Item = (ChunkView<'c>, i64)>) -> Self {
         let mut spans = Vec::from_iter(chunks.map(|(chunk, resolution_ms)| {
             let ChunkView { min_ms, max_ms: last_ms, encoding, .. } = chunk;
-            let parts = Some(chunk).filter(|_| encoding == ENCODING_AGGREGATES).map(Aggregates::of);
+            let parts = (encoding == ENCODING_AGGREGATES).then(|| Aggregates::of(chunk));
             // For a histogram, Thanos stores only the time of the first window.
             let first_ms = match parts.and_then(Result::ok) {
                 Some(it) => it.first_ms().filter(|ms| *ms < min_ms || it.min.is_some()),

@@ -86,7 +86,7 @@ pub(crate) async fn survey(
     let changed_ms = changed_ms.flatten().min();
     let nodes = changes.into_iter().map(|(node, it)| (node, it.token)).collect();
     let tokens = Tokens { nodes, bucket: listed.map(|it| it.token), rings: view.rings, domains };
-    let tokens = Some(tokens).filter(|_| own.is_some() && bucket.is_some() == listed.is_some());
+    let tokens = (own.is_some() && bucket.is_some() == listed.is_some()).then_some(tokens);
     let has_same_sources = tokens.as_ref().zip(earlier).is_some_and(|(new, old)| {
         old.nodes.keys().all(|node| new.nodes.contains_key(node))
             && (&old.rings, &old.domains) == (&new.rings, &new.domains)

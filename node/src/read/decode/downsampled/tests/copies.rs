@@ -211,7 +211,7 @@ proptest::proptest! {
         let mut all = BTreeSet::new();
         let stored = copies.iter().map(|(resolution_ms, edges)| {
             let edges = Vec::from_iter(edges.iter().map(|edge| 7 * edge));
-            let chunks = edges.chunks_exact(2).flat_map(|run| {
+            let chunks = edges.as_chunks::<2>().0.iter().flat_map(|run| {
                 all.extend(run[0]..run[1]);
                 copy(&counter_with(&resets, run[0]..run[1]), *resolution_ms).1
             });
