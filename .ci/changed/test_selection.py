@@ -1,16 +1,26 @@
 """Checks the selection, and that map.toml keeps up with the sources."""
 
 import collections
+import re
 import unittest
 
-from cases import CASES
-from selection import CRATES, MAP, ROOT, ROWS, crates_for, modules_for
+from selection import BLACK_BOX, CRATES, MAP, ROOT, ROWS, crates_for, module_of, modules_for
 
 # A black-box test adds about three seconds to a run on two cores.
 ROW_TESTS_MAX = 40
 ENDPOINTS = "node/src/read/sources/endpoints"
 
-TESTS = collections.Counter(case.module for case in CASES if not case.is_long)
+# An ignored test runs only in the nightly, so it must be long by nature.
+IGNORED_MAX = 30
+
+# The module and the attributes of each black-box test.
+CASES = [
+    (module_of(str(path.relative_to(ROOT))), attributes)
+    for path in (ROOT / BLACK_BOX).rglob("*.rs")
+    for attributes in re.findall(r"^((?:#\[.*\n)+)(?:async )?fn ", path.read_text(), re.MULTILINE)
+    if re.search(r"#\[(?:tokio::)?test\b", attributes)
+]
+TESTS = collections.Counter(module for module, attributes in CASES if "#[ignore" not in attributes)
 MAPPED = [module for row in ROWS.values() for module in row] + MAP["unmapped"].split()
 
 
@@ -49,6 +59,9 @@ class Selection(unittest.TestCase):
         gone = [row for row in ROWS if not (ROOT / row).is_dir() and not any(ROOT.glob(f"{row}.*"))]
         gone += [module for module in MAPPED if not tests_in([module])]
         self.assertEqual(gone, [], "remove them from map.toml")
+
+    def test_few_tests_are_ignored(self) -> None:
+        self.assertLessEqual(len(CASES) - TESTS.total(), IGNORED_MAX)
 
     def test_no_row_has_too_many_tests(self) -> None:
         large = [row for row, modules in ROWS.items() if tests_in(modules) > ROW_TESTS_MAX]

@@ -182,6 +182,14 @@ pub struct Host {
     added_seeds: Mutex<Vec<String>>,
     /// The values of `--endpoint`.
     endpoints: Mutex<Vec<String>>,
+    fixed: Mutex<Option<Fixed>>,
+}
+
+/// What a scenario starts a node with, in place of the host's own settings and bucket.
+#[derive(Clone)]
+pub struct Fixed {
+    pub config: Config,
+    pub bucket: Option<Arc<dyn ObjectStore>>,
 }
 
 impl Host {
@@ -225,7 +233,14 @@ impl Host {
             retention: Mutex::default(),
             added_seeds: Mutex::default(),
             endpoints: Mutex::default(),
+            fixed: Mutex::default(),
         }
+    }
+
+    /// Takes effect at the next start.
+    #[cfg(test)]
+    pub fn fix(&self, fixed: Fixed) {
+        *self.fixed.lock() = Some(fixed);
     }
 
     /// Takes effect at the next start.
@@ -339,6 +354,10 @@ impl Host {
             Some(Mistake::NoZone) => config.node_zone.clear(),
             Some(Mistake::Zone(zone)) => config.node_zone = format!("zone-{zone}"),
             Some(Mistake::ClockAhead) | None => {}
+        }
+        if let Some(fixed) = self.fixed.lock().clone() {
+            config = fixed.config;
+            env.bucket = fixed.bucket;
         }
         let started = Node::start_with(config, env).await;
         self.slowness.set_starting(false);

@@ -40,6 +40,8 @@ mod refreshing;
 mod report;
 mod rules;
 mod run;
+#[cfg(test)]
+mod scenarios;
 mod senders;
 mod takeover;
 mod trace;
@@ -47,4 +49,6 @@ mod violation;
 pub mod workload;
 mod world;
 
+// It only turns on features, so that all builds share their dependencies.
+use features as _;
 pub use violation::Violation;

@@ -28,7 +28,7 @@ pub mod promtool;
 pub mod query;
 pub mod samples;
 pub mod seaweed;
-mod settling;
+pub mod settling;
 pub mod shapes;
 pub mod sources;
 pub mod tls;

@@ -13,18 +13,21 @@ const SETTLE_LIMIT: Duration = Duration::from_secs(20);
 
 /// Waits until these running nodes have settled and see each other.
 pub(crate) fn wait(nodes: &[Node]) {
-    let settled = try_wait_for(SETTLE_LIMIT, || {
-        let statuses: Vec<Value> = nodes.iter().filter_map(status_of).collect();
-        for status in &statuses {
-            if let Some(missing) = missing(status, &statuses) {
-                return Err(format!("{} lacks {missing}", status["node"]["name"]));
-            }
-        }
-        Ok(())
-    });
+    let settled =
+        try_wait_for(SETTLE_LIMIT, || check(&Vec::from_iter(nodes.iter().filter_map(status_of))));
     if let Err(why) = settled {
         println!("the test goes on, although {why}");
     }
+}
+
+/// Whether the nodes with these statuses have settled. An error says what one of them lacks.
+pub fn check(statuses: &[Value]) -> Result<(), String> {
+    for status in statuses {
+        if let Some(missing) = missing(status, statuses) {
+            return Err(format!("{} lacks {missing}", status["node"]["name"]));
+        }
+    }
+    Ok(())
 }
 
 /// `None` if the status is behind a login or a prefix.

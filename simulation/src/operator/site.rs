@@ -27,6 +27,11 @@ pub const SETTLED_MS: i64 = 5_000;
 const WAIT_MS_MAX: i64 = 240_000;
 const WINDOW: Duration = Duration::from_secs(4);
 const TICK: Duration = Duration::from_millis(50);
+const NETWORK: NetworkKnobs = NetworkKnobs {
+    tick: TICK,
+    latency_min: Duration::ZERO,
+    latency_max: Duration::from_millis(25),
+};
 
 /// See the module.
 pub struct Site {
@@ -56,8 +61,7 @@ impl fmt::Display for Site {
 impl Site {
     pub fn new(random: &mut Random) -> Site {
         let trace = SharedTrace::default();
-        let knobs = NetworkKnobs { tick: TICK, latency_min: Duration::ZERO, latency_max: TICK / 2 };
-        let mut fleet = Fleet::new(random.bits(), knobs);
+        let mut fleet = Fleet::new(random.bits(), NETWORK);
         let names = &["node-0", "node-1", "node-2"][..random.pick([1, 3])];
         let mut site = Site {
             client: Client::start(&mut fleet, &trace),
@@ -78,6 +82,25 @@ impl Site {
             site.nodes.push(host);
         }
         site
+    }
+
+    /// A site for a scenario, which adds its own hosts.
+    #[cfg(test)]
+    pub fn without_nodes(random: &mut Random) -> Site {
+        let trace = SharedTrace::default();
+        let mut fleet = Fleet::new(random.bits(), NETWORK);
+        Site {
+            client: Client::start(&mut fleet, &trace),
+            fleet,
+            nodes: Vec::new(),
+            store: Store::new(random.bits(), trace.clone()),
+            trace,
+            random: Random::new(random.bits()),
+            copies: 1,
+            is_private: false,
+            disk_retention: Duration::ZERO,
+            compact_range: None,
+        }
     }
 
     /// The flags of a node whose cluster begins with these hosts.

@@ -143,7 +143,6 @@ fn blocks_in_the_bucket_are_what_promtool_and_a_fresh_node_read() {
 }
 
 #[test]
-#[ignore = "covered by storage/src/bucket/retention.rs and s3::blocks_go_to_s3"]
 fn local_blocks_go_after_retention_and_are_read_from_the_bucket() {
     let cluster = plan(1).flag("--tsdb.retention=10s").flag("--sync-block-duration=1s").start();
     let node = &cluster.nodes[0];

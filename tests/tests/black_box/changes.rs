@@ -52,7 +52,6 @@ fn copies_and_routes_change_under_load() {
 
 /// The hashring opens only when the stopped node's lease has ended, which takes 12 seconds.
 #[test]
-#[ignore = "covered by cluster/tests/nodes/bootstrap.rs"]
 fn the_first_write_waits_for_a_stopped_node_as_long_as_its_request_may() {
     let plan = ClusterPlan::of(3).flag("--receive.replication-factor=2");
     let mut cluster = plan.flag("--receive.request-timeout=50s").start();
@@ -86,7 +85,6 @@ fn zones(shown_by: &Node) -> BTreeSet<BTreeSet<String>> {
 }
 
 #[test]
-#[ignore = "covered by cluster/src/placement/tests.rs and cluster/src/steps/tests/zones.rs"]
 fn copies_are_in_different_zones() {
     let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=2").make();
     for (node, zone) in cluster.nodes.iter_mut().zip(["a", "a", "b"]) {

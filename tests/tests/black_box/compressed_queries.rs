@@ -22,7 +22,6 @@ fn peak_bytes(node: &mut Node) -> u64 {
 }
 
 #[test]
-#[ignore = "covered by node/src/http/query_api/tests.rs"]
 fn a_compressed_form_is_refused_and_costs_no_memory() {
     let mut cluster = ClusterPlan::of(1).start();
     let node = &mut cluster.nodes[0];

@@ -150,7 +150,6 @@ fn long_samples(node: &Node) -> Result<usize, String> {
 }
 
 #[test]
-#[ignore = "covered by node/src/damage.rs and storage/src/head/tests/spilling.rs"]
 fn a_single_node_warns_of_damaged_spilled_chunks_also_after_a_restart() {
     let damages: [Damage; 2] = [damage_spilled_chunks, remove_spilled_chunks];
     for damage in damages {
@@ -169,7 +168,6 @@ fn a_single_node_warns_of_damaged_spilled_chunks_also_after_a_restart() {
 }
 
 #[test]
-#[ignore = "covered by node/src/damage.rs and storage/src/head/tests/spilling.rs"]
 fn an_accepted_loss_does_not_hide_further_damage_to_the_same_file() {
     let mut cluster = spilled(1);
     let node = &mut cluster.nodes[0];
@@ -217,7 +215,6 @@ fn lost_under_rules(has_bucket: bool, folder: &Path) -> Cluster {
 }
 
 #[test]
-#[ignore = "covered by damage::without_a_bucket_damage_is_shown"]
 fn alerts_on_recorded_series_do_not_wait_until_a_loss_is_accepted() {
     let folder = tempfile::tempdir().unwrap();
     lost_under_rules(true, folder.path());
@@ -251,7 +248,6 @@ fn without_a_bucket_damage_is_shown_until_it_is_accepted_and_rules_go_on() {
 }
 
 #[test]
-#[ignore = "covered by node/src/damage.rs"]
 fn without_a_bucket_damage_ends_when_its_samples_have_expired() {
     let mut cluster = ClusterPlan::of(1)
         .flag("--tsdb.min-block-duration=10s")
@@ -279,7 +275,6 @@ fn without_a_bucket_damage_ends_when_its_samples_have_expired() {
 }
 
 #[test]
-#[ignore = "covered by node/src/damage.rs and damage::a_damaged_journal_heals"]
 fn damaged_spilled_chunks_heal_before_another_node_goes() {
     let mut cluster = spilled(3);
     let node = &mut cluster.nodes[0];
@@ -297,7 +292,6 @@ fn damaged_spilled_chunks_heal_before_another_node_goes() {
 }
 
 #[test]
-#[ignore = "covered by cluster/src/steps/tests.rs and node/src/cli/ring.rs"]
 fn the_removal_of_a_node_by_its_id_reports_damage_to_the_other_copy() {
     let mut cluster = spilled(3);
     damage_spilled_chunks(&cluster.nodes[0].data);

@@ -96,7 +96,6 @@ fn ha_pairs_and_fallback_copies_count_once_also_while_a_node_fails() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/context/shards.rs"]
 fn an_ha_pair_with_its_own_replica_label_is_merged_on_one_node() {
     let (cluster, end_ms) = start(ClusterPlan::of(3).flag("--query.replica-label=server"));
     write_ha_pair(cluster.nodes[0].at.write, end_ms - RANGE_MS, 0..100, "server");

@@ -189,7 +189,6 @@ fn only_the_queries_that_need_a_failed_store_warn_also_after_a_restart() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/sources/endpoints/tests.rs"]
 fn a_bad_response_is_named_and_rules_wait_for_a_good_one() {
     let sidecar = Sidecar::start("eu");
     let plan = ClusterPlan::of(1).flag("--query.max-bytes=16MiB").make();
@@ -227,7 +226,6 @@ fn queries_and_rules_go_on_with_one_server_of_a_pair() {
 }
 
 #[test]
-#[ignore = "covered by endpoints::queries_and_rules_go_on"]
 fn queries_and_rules_go_on_with_one_server_of_a_pair_behind_another_cluster() {
     lose_one_of_a_pair(true);
 }

@@ -58,7 +58,6 @@ fn more_idle_connections_than_descriptors_end_no_node() {
 }
 
 #[test]
-#[ignore = "covered by node/src/env/peer_socket.rs and idle_connections::more_idle"]
 fn writes_go_on_beside_silent_connections_to_the_port_between_nodes() {
     let mut cluster = ClusterPlan::of(1).flag("--tsdb.wal-segment-size=4MiB").make();
     let _turn = DESCRIPTORS.lock().unwrap_or_else(PoisonError::into_inner);

@@ -46,7 +46,6 @@ fn one_crash_refuses_no_write_and_loses_nothing() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/fetch/replicas/completeness.rs and damage::a_damaged_journal_heals"]
 fn while_a_node_is_down_the_others_answer_completely() {
     let mut cluster = cluster();
     let workload = workload(&cluster.nodes[..2]);

@@ -87,7 +87,6 @@ const VAST: &str = "large or label_replace(large, \"copy\", \"1\", \"\", \"\") \
                     or label_replace(large, \"copy\", \"3\", \"\", \"\")";
 
 #[test]
-#[ignore = "covered by node/src/http/query_api/answer/tests.rs"]
 fn a_client_that_reads_slowly_keeps_no_slot() {
     let cluster =
         ClusterPlan::of(1).flag("--receive.accept-age=4h").flag("--query.max-concurrent=1").start();

@@ -113,7 +113,6 @@ fn a_node_with_little_memory_has_the_results_of_one_with_much() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/fetch/replicas/coverage.rs"]
 fn the_other_copy_covers_a_node_that_has_lost_its_last_seconds() {
     let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=2").start();
     let address = cluster.nodes[0].at.write;

@@ -138,7 +138,6 @@ fn two_of_24_nodes_fail_under_200_tenants() {
 
 /// As in an upgrade that also scales down.
 #[test]
-#[ignore = "covered by cluster/src/balancing/tests.rs and node/src/write/router/tests.rs"]
 fn a_restart_at_the_start_of_a_drain_refuses_no_write() {
     let (mut cluster, _) = start(4, 0, &["--receive.request-timeout=25s"]);
     assert_eq!(deliver(cluster.nodes[0].at.write, "a", 0..20), 204);

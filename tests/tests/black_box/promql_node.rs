@@ -14,7 +14,6 @@ fn a_node_answers_random_questions_as_prometheus_does() {
 }
 
 #[test]
-#[ignore = "covered by query/tests/queries/pieces_agree.rs and distributed::ha_pairs"]
 fn so_does_a_cluster_that_splits_every_query_also_with_a_node_down() {
     let plan = ClusterPlan::of(3).flag("--receive.replication-factor=2");
     let plan = plan.flag("--debug.split-queries");

@@ -48,7 +48,6 @@ fn sigterm_lets_a_request_in_flight_finish_and_exits_with_0() {
 }
 
 #[test]
-#[ignore = "covered by cluster/tests/nodes/bootstrap.rs and restart::sigterm_lets"]
 fn sigterm_under_load_loses_nothing_and_another_address_changes_nothing() {
     let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=2").start();
     let id = cluster.nodes[2].id();

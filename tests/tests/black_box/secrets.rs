@@ -61,7 +61,6 @@ fn wait_secret_hash(node: &Node, before: Option<&str>) -> String {
 }
 
 #[test]
-#[ignore = "covered by node/src/env/tls/tests.rs"]
 fn a_new_secret_under_load_refuses_no_write() {
     let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=2").start();
     let workload = Workload::start(cluster.nodes.iter().map(|n| n.at.write).collect(), &["a"], 5);

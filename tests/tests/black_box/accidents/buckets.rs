@@ -49,7 +49,6 @@ fn a_node_without_its_bucket_is_not_ready_deletes_nothing_and_flags_its_answers(
 }
 
 #[test]
-#[ignore = "covered by accidents::buckets::a_node_without_its_bucket"]
 fn a_bucket_is_added_by_a_rolling_restart_and_new_nodes_need_it() {
     let mut cluster = start_without_bucket(plan(3));
     write_aged(&cluster.nodes[0], 0);
@@ -71,7 +70,6 @@ fn a_bucket_is_added_by_a_rolling_restart_and_new_nodes_need_it() {
 }
 
 #[test]
-#[ignore = "covered by accidents::buckets::a_node_uploads_a_block_again"]
 fn nodes_upload_again_to_a_bucket_that_was_made_anew() {
     let mut cluster = plan(3).start();
     write_aged(&cluster.nodes[0], OLD_MS);
@@ -87,7 +85,6 @@ fn nodes_upload_again_to_a_bucket_that_was_made_anew() {
 }
 
 #[test]
-#[ignore = "covered by accidents::buckets::a_node_uploads_a_block_again"]
 fn a_repair_uploads_the_blocks_that_the_bucket_has_lost() {
     let mut cluster = plan(3).start();
     write_aged(&cluster.nodes[0], OLD_MS);
@@ -206,7 +203,6 @@ fn a_new_node_on_an_old_copy_of_the_bucket_flags_its_answers_and_no_other_node_d
 }
 
 #[test]
-#[ignore = "covered by accidents::buckets::a_new_node_on_an_old_copy"]
 fn a_move_to_a_copy_of_the_bucket_ends_without_warnings() {
     let mut cluster = plan(3).flag("--compact=off").start();
     let on_copy = copy_bucket(&cluster, "copy");

@@ -16,7 +16,6 @@ fn restart_off(node: &mut Node, faketime: &Path, offset: &str) {
 }
 
 #[test]
-#[ignore = "covered by node/src/blocks/expiry.rs"]
 fn starts_with_a_clock_a_month_ahead_delete_no_history() {
     let Some(faketime) = parts::libfaketime() else { return };
     let mut cluster = start_without_bucket(plan(1));
@@ -56,7 +55,6 @@ fn a_node_whose_clock_is_ahead_answers_at_cluster_time() {
 }
 
 #[test]
-#[ignore = "covered by cluster/src/lease/clock.rs"]
 fn a_slow_clock_and_a_stopped_node_do_not_stop_cluster_time() {
     let Some(faketime) = parts::libfaketime() else { return };
     let mut cluster = plan(3).start();

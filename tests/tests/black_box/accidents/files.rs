@@ -13,7 +13,6 @@ fn remove_blocks(node: &mut Node) {
 }
 
 #[test]
-#[ignore = "covered by accidents::files::without_a_bucket_a_removed_block"]
 fn blocks_that_were_removed_by_hand_come_from_the_bucket() {
     let mut cluster = plan(3).start();
     write_aged(&cluster.nodes[0], FUTURE_MS);
@@ -79,7 +78,6 @@ fn without_a_bucket_a_node_keeps_blocks_as_long_as_the_other_replicas() {
 }
 
 #[test]
-#[ignore = "covered by storage/src/cut/tests.rs"]
 fn a_journal_that_was_removed_or_emptied_flags_the_answers() {
     for is_emptied in [false, true] {
         let mut cluster = start_without_bucket(ClusterPlan::of(1));

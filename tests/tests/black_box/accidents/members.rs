@@ -46,7 +46,6 @@ fn a_new_cluster_is_ready_only_when_it_takes_all_commands() {
 }
 
 #[test]
-#[ignore = "covered by cluster/src/steps/tests.rs"]
 fn without_a_bucket_lost_disks_count_for_their_time_until_the_loss_is_accepted() {
     let mut cluster = start_without_bucket(plan(3));
     write_aged(&cluster.nodes[0], 0);
@@ -87,7 +86,6 @@ fn without_a_bucket_lost_disks_count_for_their_time_until_the_loss_is_accepted()
 }
 
 #[test]
-#[ignore = "covered by cluster/tests/nodes/voters.rs"]
 fn a_node_that_restarts_during_its_drain_finishes_it_and_joins_again() {
     let mut cluster = plan(3).start();
     write_aged(&cluster.nodes[0], 0);
@@ -126,7 +124,6 @@ fn a_node_that_joins_does_not_make_queries_need_the_bucket() {
 }
 
 #[test]
-#[ignore = "covered by cluster/src/voters/tests.rs"]
 fn query_nodes_do_not_take_the_majority_with_them() {
     let mut cluster = plan(3).make();
     for node in &mut cluster.nodes {
@@ -153,7 +150,6 @@ fn query_nodes_do_not_take_the_majority_with_them() {
 }
 
 #[test]
-#[ignore = "covered by node/src/http/admin/ring.rs and dashboards::"]
 fn no_command_looks_healthy_while_a_hashring_takes_no_writes() {
     let mut cluster = plan(3).ring("hard", 2).start();
     cluster.route("a", "hard");
@@ -188,7 +184,6 @@ fn no_command_looks_healthy_while_a_hashring_takes_no_writes() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/fetch/replicas/completeness.rs and cluster/src/steps/tests/moves.rs"]
 fn the_trouble_of_one_hashring_flags_only_its_tenants() {
     let mut cluster =
         ClusterPlan::of(3).ring("hard", 1).flag("--receive.replication-factor=1").start();

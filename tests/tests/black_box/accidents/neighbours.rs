@@ -30,7 +30,6 @@ fn a_single_node_changes_nothing_in_the_directory_of_a_cluster() {
 }
 
 #[test]
-#[ignore = "covered by node/src/blocks/permit.rs and node/src/blocks/listings/markers.rs"]
 fn beside_another_single_node_compaction_and_deletions_wait_for_a_claim() {
     let mut first = plan(1).make();
     drop_flags(&mut first.nodes[0], "--objstore.shared-directory");

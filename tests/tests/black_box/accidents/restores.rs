@@ -169,7 +169,6 @@ fn one_command_rebuilds_a_cluster_from_its_bucket_and_says_what_is_missing() {
 }
 
 #[test]
-#[ignore = "covered by node/src/blocks/permit.rs and cluster/src/state/restore/tests.rs"]
 fn a_late_mount_and_a_damaged_heartbeat_bring_no_deleted_tenant_back() {
     let mut cluster = plan(1).start();
     let bucket = cluster.bucket();
@@ -203,7 +202,6 @@ fn a_late_mount_and_a_damaged_heartbeat_bring_no_deleted_tenant_back() {
 }
 
 #[test]
-#[ignore = "covered by node/src/blocks/backup/watch.rs and node/src/blocks/permit.rs"]
 fn a_copy_of_a_disk_beside_the_original_leaves_the_bucket_alone() {
     let mut cluster = plan(1).start();
     write_now(&cluster.nodes[0], "a", "m");
@@ -254,7 +252,6 @@ fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept()
 }
 
 #[test]
-#[ignore = "covered by node/src/blocks/backup/watch.rs"]
 fn backups_go_on_after_a_rolling_restart() {
     let mut cluster = ClusterPlan::of(3).flag("--debug.heartbeat-period=1m").start();
     let folder = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
@@ -279,7 +276,6 @@ fn backups_go_on_after_a_rolling_restart() {
 }
 
 #[test]
-#[ignore = "covered by storage/src/bucket/arrivals.rs"]
 fn a_snapshot_from_before_the_first_write_warns_of_what_is_lost() {
     let mut cluster = plan(1).start();
     let folder = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
@@ -321,7 +317,6 @@ fn a_cluster_that_dies_right_after_its_restore_hides_no_backup() {
 }
 
 #[test]
-#[ignore = "covered by cluster/src/state/restore/tests.rs"]
 fn deletions_from_another_bucket_do_not_follow_a_cluster_back_to_its_own() {
     let mut cluster = plan(1).start();
     let id = cluster_id(&cluster.nodes[0]);
@@ -365,7 +360,6 @@ fn a_claim_with_a_mistyped_id_is_refused() {
 }
 
 #[test]
-#[ignore = "covered by cluster/src/state/restore/tests.rs"]
 fn disks_with_a_deletion_from_a_test_can_neither_use_nor_claim_the_real_bucket() {
     let mut cluster = plan(1).start();
     let [bucket, saved] = [cluster.bucket(), cluster.folder().join("saved")];

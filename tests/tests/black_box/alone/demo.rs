@@ -16,7 +16,6 @@ fn once_prints_the_table_and_exits_with_0() {
 }
 
 #[test]
-#[ignore = "covered by node/src/demo/table.rs and node/src/demo/targets/tests.rs"]
 fn a_stopped_target_shows_and_fails_the_run() {
     machine::reserve();
     let output = granary().args(["demo", "--once", "--stop-target=3"]).output();

@@ -10,7 +10,6 @@ use crate::distributed::{LIMIT, RATES, checked, on_nodes, start};
 use crate::pieces::{RANGE_MS, write_ha_pair};
 
 #[test]
-#[ignore = "covered by node/src/read/tests.rs and edges::connections::a_query_ends"]
 fn a_slow_query_delays_no_other_and_frees_its_slots_on_all_nodes() {
     machine::reserve();
     let (cluster, end_ms) = start(ClusterPlan::of(3).flag("--query.max-concurrent=1"));

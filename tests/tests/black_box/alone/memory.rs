@@ -176,7 +176,6 @@ fn query_wide(node: &Node, count: u64, time: i64) {
 }
 
 #[test]
-#[ignore = "covered by storage/src/head/tests/bounds.rs and patterns::memory::"]
 fn long_equal_labels_stay_below_the_limit_through_a_block_and_a_query() {
     machine::reserve();
     let limit = limit_mib();

@@ -92,7 +92,6 @@ fn wait_status(node: &Node, text: &str) {
 }
 
 #[test]
-#[ignore = "covered by cluster/src/state/cutoffs/tests.rs and simulation/src/operator/retaining.rs"]
 fn sums_over_60_days_stay_whole_through_a_typo_kills_and_a_restore() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("limits.yml");

@@ -44,7 +44,6 @@ fn wait_in_bucket(cluster: &Cluster, history: &History) {
 }
 
 #[test]
-#[ignore = "covered by cluster/src/state/deletions.rs and import::imported_history"]
 fn a_tenant_is_gone_also_from_a_node_that_was_away_and_its_name_works_again() {
     let plan = plan(3).flag("--receive.replication-factor=3").flag("--tsdb.retention=0d");
     let mut cluster = plan.start();

@@ -18,7 +18,6 @@ fn wait_merged(cluster: &Cluster, history: &History) {
 }
 
 #[test]
-#[ignore = "covered by storage/src/merge/disk/tests.rs and compaction::disk::a_block_whose"]
 fn blocks_that_were_merged_without_a_bucket_go_to_one_that_comes_later() {
     let mut cluster = plan(1).flag("--tsdb.retention=0d").make();
     let flags = cluster.nodes[0].flags.clone();

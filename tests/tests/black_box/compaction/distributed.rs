@@ -6,7 +6,6 @@ use tests::query::{self, seconds};
 use super::{History, LIMIT, SERIES, plan};
 
 #[test]
-#[ignore = "covered by node/src/read/evaluation/distributed/history.rs and readers::notices::"]
 fn each_node_aggregates_some_series_of_the_bucket() {
     let plan = plan(3).flag("--receive.replication-factor=2").flag("--tsdb.retention=1d");
     let cluster = plan.flag("--compact=off").flag("--debug.split-queries").start();

@@ -49,7 +49,6 @@ fn raw_answer(node: &Node) -> Result<BTreeMap<String, Value>, String> {
 }
 
 #[test]
-#[ignore = "covered by storage/src/bucket/compaction/tests.rs"]
 fn blocks_of_thanos_stay_unchanged_until_they_are_handed_over() {
     let Some(folder) = parts::data("THANOSBUCKET_DIR") else { return };
     let mut cluster = plan(1).make();

@@ -168,7 +168,6 @@ fn error(found: &Values, truth: &Values) -> f64 {
 
 /// Starting the site takes most of the time, so all checks share it.
 #[test]
-#[ignore = "covered by node/src/read/decode/downsampled/tests.rs and readers::notices::"]
 fn downsampled_graphs_are_close_to_raw_ones_and_have_a_note() {
     let site = Site::start();
     let mut wrong = Vec::new();

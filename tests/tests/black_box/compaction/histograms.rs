@@ -22,7 +22,6 @@ fn histogram(number: i64) -> FlatHistogram {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/decode/downsampled/tests/histograms.rs"]
 fn merged_and_downsampled_histograms_give_the_same_answers() {
     let plan = plan(2).flag("--receive.replication-factor=2").flag("--tsdb.retention=1d");
     let cluster = plan.start();

@@ -67,7 +67,6 @@ fn a_deletion_waits_for_a_running_job_and_removes_its_result() {
 }
 
 #[test]
-#[ignore = "covered by storage/src/bucket/tests/erasure.rs"]
 fn a_deletion_removes_what_a_failed_request_and_a_killed_job_have_left() {
     let gcs = Gcs::start();
     let Some(cluster) = imported(&gcs, plan(1).flag("--compact=off")) else { return };
@@ -110,7 +109,6 @@ fn restart(node: &mut Node, meanwhile: impl FnOnce(&Node)) {
 }
 
 #[test]
-#[ignore = "covered by node/src/blocks/deleting/record.rs"]
 fn a_restored_disk_keeps_what_was_written_after_a_deletion() {
     let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=1").start();
     let series: Vec<_> = (0..60)

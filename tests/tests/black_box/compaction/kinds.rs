@@ -121,7 +121,6 @@ fn send_large(node: &Node, start_ms: i64) {
 }
 
 #[test]
-#[ignore = "covered by compaction::kinds::s3_passes and compaction::copies::copies_become"]
 fn a_directory_passes() {
     let folder = tempfile::tempdir().unwrap();
     let store = Store { yaml: tests::cluster::bucket_yaml(folder.path()), ..Store::default() };

@@ -164,7 +164,6 @@ fn a_typo_in_a_retention_is_reported_and_waits_for_the_longest_delete_delay() {
 }
 
 #[test]
-#[ignore = "covered by node/src/blocks/compactor/hiding.rs"]
 fn after_a_drain_expired_times_show_no_partial_result() {
     let mut plan = plan(2).flag("--receive.replication-factor=1").flag("--tsdb.retention=0d");
     for resolution in ["raw", "5m", "1h"] {

@@ -320,7 +320,6 @@ fn without_users_a_deletion_needs_the_flag() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/fetch/deletions/dividing.rs"]
 fn an_exploded_metric_can_be_deleted_and_label_queries_go_on() {
     let plan = ClusterPlan::of(1).flag("--web.enable-admin-api").flag("--query.max-bytes=2MiB");
     let cluster = plan.start();

@@ -45,7 +45,6 @@ fn a_pair_behind_one_address_loses_no_query() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/sources/endpoints/servers.rs"]
 fn shards_behind_one_address_fail_strict_queries() {
     let sidecars = ["k8s-0", "k8s-shard-1-0"].map(Sidecar::start);
     let Some((cluster, _nginx)) = behind_nginx(&sidecars) else { return };

@@ -203,7 +203,6 @@ fn a_binary_export_is_refused_in_plain_words() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/decode/samples/tests.rs"]
 fn a_rounded_sample_that_fills_a_gap_resets_no_counter() {
     let cluster = start("--retention.resolution-raw=1y");
     let at = &cluster.nodes[0].at;

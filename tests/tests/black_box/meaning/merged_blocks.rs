@@ -38,7 +38,6 @@ fn wait_listed(node: &Node, count: u64) {
 }
 
 #[test]
-#[ignore = "covered by storage/src/bucket/origin.rs"]
 fn samples_of_merged_blocks_count_once_and_those_of_thanos_keep_their_labels() {
     let plan = ClusterPlan::of(2).flag("--tsdb.min-block-duration=10s");
     let plan = plan.flag("--sync-block-duration=1s").flag("--receive.replication-factor=2");

@@ -191,7 +191,6 @@ fn each_refusal_in_each_protocol_fires_an_alert_and_an_accepted_write_fires_none
 }
 
 #[test]
-#[ignore = "covered by deploy/alerts/granary_test.yaml and on_call::alerts::each_refusal"]
 fn refusals_that_take_a_fault_fire_an_alert_in_each_protocol() {
     let Some(promtool) = program("promtool") else { return };
     let mut cluster = start("write: {global: {max_tenants: 1}}", &[]);
@@ -223,7 +222,6 @@ fn refusals_that_take_a_fault_fire_an_alert_in_each_protocol() {
 }
 
 #[test]
-#[ignore = "covered by storage/src/head/tests/bounds.rs and on_call::alerts::each_refusal"]
 fn a_full_head_fires_an_alert_in_each_protocol() {
     let Some(promtool) = program("promtool") else { return };
     let cluster = start_nodes(1, "write: {}", &["--head.bytes-max=16MiB"]);

@@ -113,7 +113,6 @@ fn one_metric_sends_ten_times_the_limit_and_only_it_is_refused() {
 }
 
 #[test]
-#[ignore = "covered by storage/src/head/metric_limits/tests.rs"]
 fn rules_over_an_exploding_metric_leave_room_for_a_rollout() {
     let cluster = start(LIMITS, &[]);
     let node = &cluster.nodes[0];

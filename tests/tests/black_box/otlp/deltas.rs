@@ -59,7 +59,6 @@ fn send(nodes: &[SocketAddr], round: i64, body: &[u8]) {
 }
 
 #[test]
-#[ignore = "covered by node/src/write/recent_deltas.rs and otlp::senders::deltas_of_one"]
 fn deltas_that_are_sent_again_during_a_crash_add_up_exactly() {
     let deltas = std::env::var(DELTAS_VARIABLE).map_or(DELTAS, |text| text.parse().unwrap());
     let rounds = deltas / SERIES;

@@ -117,7 +117,6 @@ fn the_last_samples_of_two_servers_make_no_rate() {
 }
 
 #[test]
-#[ignore = "covered by readers::ranges::a_graph_has_no_dip"]
 fn a_rate_has_no_dip_if_its_range_has_a_gap_of_each_server() {
     let cluster = ClusterPlan::of(1).start();
     let node = &cluster.nodes[0];

@@ -129,7 +129,6 @@ fn a_month_equals_that_of_promtool() {
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/backfill/order.rs"]
 fn chains_are_filled_in_order_and_only_where_results_are_missing() {
     let cluster = start(
         "groups:
@@ -180,7 +179,6 @@ fn chains_are_filled_in_order_and_only_where_results_are_missing() {
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/backfill/order.rs and rules::backfill::the_retention"]
 fn no_result_is_computed_from_inputs_that_are_yet_to_come_or_gone() {
     let cluster = start(
         "groups:
@@ -211,7 +209,6 @@ fn no_result_is_computed_from_inputs_that_are_yet_to_come_or_gone() {
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/backfill/gaps/tests.rs"]
 fn a_chain_closes_a_gap_that_begins_with_stale_markers() {
     let cluster = start(
         "groups: [{name: g, interval: 10m, rules: [\
@@ -249,7 +246,6 @@ fn the_retention_and_the_deletions_of_source_tenants_count() {
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/backfill/senders.rs"]
 fn times_that_a_sender_may_still_deliver_are_refused() {
     let cluster =
         start("groups: [{name: g, interval: 10m, rules: [{record: n, expr: count(up)}]}]");
@@ -278,7 +274,6 @@ fn times_that_a_sender_may_still_deliver_are_refused() {
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/backfill/gaps/tests.rs"]
 fn a_series_that_two_rules_share_does_not_hide_the_others_of_the_second() {
     let cluster = start(
         "groups:
@@ -297,7 +292,6 @@ fn a_series_that_two_rules_share_does_not_hide_the_others_of_the_second() {
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/backfill/gaps/tests.rs"]
 fn the_gap_of_a_site_is_filled_where_rules_have_reported_a_lag() {
     let rule = "{record: n, expr: 'last_over_time(x[10m])'}";
     let cluster = start(&format!("groups: [{{name: g, interval: 10m, rules: [{rule}]}}]"));

@@ -175,7 +175,6 @@ fn a_broken_file_is_refused_with_its_place_and_the_old_rules_go_on() {
 }
 
 #[test]
-#[ignore = "covered by rules::files::a_broken_file and rules::takeover::"]
 fn a_pending_alert_keeps_its_time_across_a_change_of_its_file_and_a_restart() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("rules.yml");
@@ -250,7 +249,6 @@ fn rules_are_listed_without_the_prefix_of_the_page() {
 }
 
 #[test]
-#[ignore = "covered by simulation/src/rules.rs"]
 fn a_renamed_file_leaves_no_gap_and_ends_only_what_nobody_continues() {
     let folder = tempfile::tempdir().unwrap();
     let [old, new] = ["old.yml", "new.yml"].map(|name| folder.path().join(name));

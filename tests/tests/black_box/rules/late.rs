@@ -16,7 +16,6 @@ fn send(address: SocketAddr, tenant: &str, seconds: std::ops::Range<i64>) {
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/waits/tests.rs"]
 fn a_sender_that_is_40_s_late_gives_the_same_recorded_values() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("rules.yml");
@@ -132,7 +131,6 @@ groups:
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/missed.rs"]
 fn the_lag_names_exactly_the_times_that_lack_a_backlog() {
     let rule = "{record: sites, expr: 'sum(count_over_time(requests[1s]))'}";
     let mut sites =
@@ -207,7 +205,6 @@ groups:
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/links.rs"]
 fn a_silent_site_does_not_hold_up_the_alerts_of_another() {
     let rules = r#"
 groups:
@@ -225,7 +222,6 @@ groups:
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/absence.rs and rules::late::recording_rules_wait"]
 fn rules_that_go_on_treat_a_waiting_rule_of_their_group_as_late() {
     let rules = "
 groups:
@@ -250,7 +246,6 @@ groups:
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/links.rs and rules/src/evaluation/tests.rs"]
 fn an_alert_on_an_incomplete_result_keeps_its_state() {
     let rules = "
 groups:
@@ -263,7 +258,6 @@ groups:
 }
 
 #[test]
-#[ignore = "covered by node/src/ruler/missed.rs and node/src/read/evaluation/late/tests.rs"]
 fn a_target_whose_stale_marker_comes_late_is_no_late_sender() {
     let mut sites =
         Sites::start(2, "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: requests}]}]");

@@ -141,7 +141,6 @@ fn a_group_reads_only_what_its_author_may_read_now() {
 }
 
 #[test]
-#[ignore = "covered by node/src/tenants/source_tenants.rs"]
 fn a_label_tells_the_results_of_a_group_from_the_series_of_its_own_tenant() {
     let mut cluster = start();
     let path = cluster.folder().join("rules.yml");

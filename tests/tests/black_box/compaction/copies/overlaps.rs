@@ -83,7 +83,6 @@ fn assert_values(node: &Node, table: &[(&str, i64, &str)]) {
 }
 
 #[test]
-#[ignore = "covered by storage/src/bucket/compaction/tests/others.rs"]
 fn parts_and_ha_pairs_of_others_stay_whole_when_they_are_owned() {
     let mut cluster = plan(1).make();
     let bucket = cluster.bucket();
@@ -126,7 +125,6 @@ fn parts_and_ha_pairs_of_others_stay_whole_when_they_are_owned() {
 }
 
 #[test]
-#[ignore = "covered by node/src/read/decode/downsampled/tests/copies.rs"]
 fn downsampled_copies_are_joined_and_lost_raw_blocks_are_missed() {
     let cluster = plan(1).flag("--tsdb.retention=1d").start();
     let node = &cluster.nodes[0];

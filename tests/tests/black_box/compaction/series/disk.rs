@@ -72,7 +72,6 @@ fn wait_done(node: &Node) {
 }
 
 #[test]
-#[ignore = "covered by storage/src/block/tests.rs and compaction::series::disk::a_set_aside"]
 fn unlisted_blocks_are_erased_and_an_only_copy_waits_until_its_loss_is_accepted() {
     let mut cluster = one_node();
     start(&mut cluster.nodes[0]);
@@ -193,7 +192,6 @@ fn a_set_aside_block_stays_if_the_bucket_has_lost_its_copy() {
 }
 
 #[test]
-#[ignore = "covered by compaction::series::disk::a_set_aside"]
 fn without_a_bucket_a_damaged_block_holds_up_a_deletion_until_it_is_moved_away() {
     let mut cluster = one_node();
     let away = cluster.folder().join("away");

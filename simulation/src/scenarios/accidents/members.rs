@@ -1,0 +1,119 @@
+//! Nodes come, go and die in clusters without a bucket, with query nodes, or with two hashrings.
+
+use super::*;
+
+#[test]
+fn without_a_bucket_lost_disks_count_for_their_time_until_the_loss_is_accepted() {
+    simulate(|| {
+        let mut nodes = started(without_bucket(quick::<3>(&[])));
+        write_aged(&nodes[0], 0);
+        for node in &mut nodes[..2] {
+            node.restart_on_new_disk();
+            wait_for("the new node to be ready", || {
+                // The second disk needs an operator.
+                if let Err(why) = node.is_ready()
+                    && let Some(id) =
+                        why.split('`').find_map(|text| text.strip_prefix("granary ring remove "))
+                {
+                    node.command(&format!("nodes/{id}/remove"))?;
+                }
+                node.is_ready()
+            });
+            assert_eq!(ring(node)["disks_spare"], 0);
+        }
+        let node = &nodes[2];
+        assert_flagged(node, "accept-loss");
+        wait_for("a complete response for a time of which the disks had no samples", || {
+            node.query("m", Some(now_ms() + 3_600_000))?.complete()
+        });
+        node.command(ACCEPT_LOSS).unwrap();
+        assert!(wait_for("a complete response", || samples(node)) >= SERIES / 2);
+        wait_for("the lost nodes to go", || match ring(node)["nodes"].as_array().unwrap().len() {
+            3 => Ok(()),
+            count => Err(format!("{count} nodes")),
+        });
+        // What is left of the old samples has one copy.
+        nodes[2].kill();
+        wait_for("a warning", || match samples(&nodes[0]) {
+            Err(why) if why.contains("its disk is lost") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+    });
+}
+
+#[test]
+fn a_node_that_joins_does_not_make_queries_need_the_bucket() {
+    simulate(|| {
+        let nodes = started(quick::<3>(&[]));
+        let bucket = nodes[0].bucket();
+        let time_ms = write_aged(&nodes[0], FUTURE_MS);
+        wait_blocks(|| bucket.blocks(), 3);
+        let [fourth] = started([nodes[0].joiner("default-3", &[])]);
+        for block in bucket.blocks() {
+            bucket.store.write_seen(&format!("{}/index", block.ulid), "unreadable".into());
+        }
+        let found = wait_for("a response without the bucket", || {
+            fourth.query("m[2s]", Some(time_ms + 1_000))?.complete()
+        });
+        assert_eq!(found.series().len(), SERIES);
+    });
+}
+
+#[test]
+fn query_nodes_do_not_take_the_majority_with_them() {
+    simulate(|| {
+        let mut nodes = quick::<3>(&["--receive.replication-factor=1"]);
+        nodes[1..].iter_mut().for_each(|node| node.flags.push("--role=query".to_owned()));
+        let [mut receiver, queries @ ..] = started(nodes);
+        wait_for("the receiver to vote alone", || {
+            // Before the first heartbeats the other voters only seem to be silent.
+            let voters = [true, false]
+                .map(|is_live| receiver.metric(&format!("granary_voters{{live=\"{is_live}\"}}")));
+            (voters == [Some(1.0), Some(0.0)]).then_some(()).ok_or(format!("{voters:?}"))
+        });
+        queries.into_iter().for_each(|mut node| node.kill());
+        receiver.restart();
+        write_aged(&receiver, 0);
+        assert_samples(&receiver, SERIES);
+    });
+}
+
+#[test]
+fn the_trouble_of_one_hashring_flags_only_its_tenants() {
+    simulate(|| {
+        let [first, second, third] = cluster(&["--receive.replication-factor=1"]);
+        let fourth = first.joiner("hard-0", &["--hashring=hard"]);
+        let mut nodes = started([first, second, third, fourth]);
+        nodes[0].command("tenants/a/route?hashring=hard").unwrap();
+        write_aged(&nodes[0], 0);
+        write_at(&nodes[0], "a", "m", now_ms());
+        let soft = r#"tenant_id="default-tenant""#;
+        let hard = r#"tenant_id="a""#;
+        for (down, spared, flagged) in [(3, soft, hard), (1, hard, soft)] {
+            nodes[down].kill();
+            assert_eq!(wait_for("a complete response", || count(&nodes[0], spared)), SERIES);
+            for tenants in [flagged, "", r#"tenant_id=~"a|default-tenant""#, r#"tenant_id!="b""#] {
+                let found = count(&nodes[0], tenants);
+                assert!(found.is_err_and(|why| why.contains("incomplete")), "{tenants}");
+            }
+            nodes[down].start();
+            wait_ready(&nodes);
+        }
+    });
+}
+
+fn count(node: &Node, matchers: &str) -> Result<usize, String> {
+    Ok(node.query(&format!("m{{{matchers}}}"), None)?.complete()?.series().len())
+}
+
+#[test]
+fn the_first_write_waits_for_a_stopped_node_as_long_as_its_request_may() {
+    simulate(|| {
+        let flags = ["--receive.replication-factor=2", "--receive.request-timeout=50s"];
+        let mut nodes = Vec::from(started(cluster::<3>(&flags)));
+        let leader = nodes[0].show("status")["cluster"]["leader"].take();
+        let follower = nodes.iter().position(|node| leader != node.id()).unwrap();
+        nodes.remove(follower).kill();
+        nodes[0].write("one", &[(labels(&[("__name__", "up")]), vec![(now_ms(), 1.0)])]).unwrap();
+    });
+}
