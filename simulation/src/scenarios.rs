@@ -16,6 +16,7 @@ use crate::takeover;
 mod accidents;
 mod late_senders;
 mod nodes;
+mod rules;
 
 /// Decides latencies, elections and IDs. The default is 1.
 const SEED_VARIABLE: &str = "SCENARIO_SEED";

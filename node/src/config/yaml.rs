@@ -97,6 +97,11 @@ mod tests {
     }
 
     #[test]
+    fn a_number_may_be_in_quotes() {
+        assert_eq!(document::<Vec<u64>>("[1, '2', \"3\"]"), Ok(vec![1, 2, 3]));
+    }
+
+    #[test]
     fn errors_name_their_cause_and_line() {
         for (text, parts) in [
             ("number: 1\n---\nnumber: 2", ["several YAML documents", "---"]),

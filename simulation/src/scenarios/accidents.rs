@@ -12,6 +12,7 @@ mod clocks;
 mod files;
 mod members;
 mod neighbours;
+mod other_bucket;
 mod restores;
 
 const TENANT: &str = "default-tenant";
@@ -73,6 +74,19 @@ fn assert_flagged(node: &Node, text: &str) {
     wait_for(&format!("a warning with {text:?}"), || {
         let why = samples(node).expect_err("the response must not pass for complete");
         if why.contains(text) { Ok(()) } else { Err(why) }
+    });
+}
+
+/// Waits for a warning with this text. A complete response before it must have all samples.
+#[track_caller]
+fn wait_warning(node: &Node, text: &str) {
+    wait_for(&format!("a warning with {text:?}"), || match samples(node) {
+        Err(why) if why.contains(text) => Ok(()),
+        Err(why) => Err(why),
+        Ok(count) => {
+            assert_eq!(count, SERIES, "a short response must have a warning");
+            Err("it is complete".to_owned())
+        }
     });
 }
 

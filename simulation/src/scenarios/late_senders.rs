@@ -9,14 +9,6 @@ use super::{now_ms, simulate, wait_for};
 
 const LATE_SECONDS: i64 = 40;
 
-/// Times and values of the one series that a selector finds in the last hour.
-fn points(node: &Node, selector: &str) -> Result<Vec<(i64, String)>, String> {
-    match &node.query(&format!("{selector}[1h]"), None)?.complete()?.series()[..] {
-        [one] => Ok(one.points.clone()),
-        other => Err(format!("{selector} has {} series", other.len())),
-    }
-}
-
 fn send(node: &Node, tenant: &str, seconds: Range<i64>) {
     let samples = seconds.map(|second| (second * 1000, (second * second % 97) as f64)).collect();
     node.write(tenant, &[(labels(&[("__name__", "load")]), samples)]).unwrap();
@@ -41,10 +33,10 @@ fn a_sender_that_is_40_s_late_gives_the_same_recorded_values() {
                 send(&node, "late", next - LATE_SECONDS..now - LATE_SECONDS);
                 next = now;
             }
-            let found = points(&node, "sum{tenant_id='late'}")?;
+            let found = node.points("sum{tenant_id='late'}")?;
             (found.len() >= 5).then_some(found).ok_or("too few".to_owned())
         });
-        let punctual = points(&node, "sum{tenant_id='punctual'}").unwrap();
+        let punctual = node.points("sum{tenant_id='punctual'}").unwrap();
         let first_ms = late[0].0.max(punctual[0].0);
         let [late, punctual] = [late, punctual].map(|mut points| {
             points.retain(|(time_ms, _)| *time_ms >= first_ms);
@@ -68,8 +60,7 @@ impl Sites {
         let [node] = started(cluster(&["--rules.alert-wait=2s", "--rules.record-wait=2s"]));
         let mut sites = Sites { node, next: vec![now_ms() / 1000 - 60; count] };
         sites.send_until(count, "requests");
-        let tenant = proto::TenantName::new("a").unwrap();
-        sites.node.host.rule_files.replace(&tenant, "rules.yml", rules).unwrap();
+        sites.node.set_rule_file("a", rules);
         sites
     }
 
@@ -93,7 +84,7 @@ impl Sites {
     }
 
     fn points(&self, selector: &str) -> Vec<(i64, String)> {
-        points(&self.node, selector).expect("one series")
+        self.node.points(selector).expect("one series")
     }
 }
 

@@ -11,7 +11,7 @@ use hyper::http::request::Builder;
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
 use node::config::{Config, Given, Inputs, Layer, Origin};
-use proto::Labels;
+use proto::{Labels, TenantName};
 use serde_json::Value;
 use tests::bucket::Block;
 use tests::http::Response;
@@ -197,6 +197,18 @@ impl Node {
         with_site(|site| site.stop(&self.host, CrashKind::ProcessKill));
     }
 
+    /// Stops it as SIGTERM does.
+    pub fn stop(&mut self) {
+        self.host.ask_to_stop();
+        self.wait_end();
+    }
+
+    #[track_caller]
+    pub fn wait_end(&mut self) {
+        wait_for("the node to end", || self.host.has_ended().then_some(()).ok_or(String::new()));
+        self.kill();
+    }
+
     pub fn restart(&mut self) {
         self.kill();
         self.start();
@@ -267,6 +279,19 @@ impl Node {
             let head = Request::post("/config/v1/rules/n").header("X-Scope-OrgID", tenant);
             body_of(self.send(HTTP_PORT, head, yaml.to_owned()))
         });
+    }
+
+    /// Replaces its only rule file.
+    pub fn set_rule_file(&self, tenant: &str, text: &str) {
+        self.host.rule_files.replace(&TenantName::new(tenant).unwrap(), "rules.yml", text).unwrap();
+    }
+
+    /// Times and values of the one series that a selector finds in the last hour.
+    pub fn points(&self, selector: &str) -> Result<Vec<(i64, String)>, String> {
+        match &self.query(&format!("{selector}[1h]"), None)?.complete()?.series()[..] {
+            [one] => Ok(one.points.clone()),
+            other => Err(format!("{selector} has {} series", other.len())),
+        }
     }
 
     pub fn query(&self, text: &str, time_ms: Option<i64>) -> Result<Answer, String> {

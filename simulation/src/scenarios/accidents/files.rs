@@ -98,3 +98,34 @@ fn without_a_bucket_damage_ends_when_its_samples_have_expired() {
         });
     });
 }
+
+#[test]
+fn queries_warn_while_the_node_with_the_last_copy_is_down() {
+    simulate(|| {
+        let mut nodes = started(without_bucket(quick::<3>(&["--compact=off"])));
+        write_aged(&nodes[0], OLD_MS);
+        nodes.iter().for_each(|node| wait_blocks(|| node.blocks(), 1));
+        for node in &mut nodes[..2] {
+            // Until the cut has ended, the journal would bring the samples back.
+            node.wait_pass("cut");
+            node.stop();
+            node.files().remove_dir_all(&node.blocks()[0].folder).unwrap();
+            node.start();
+        }
+        wait_ready(&nodes);
+        let [first, _, last] = &mut nodes;
+        wait_warning(first, "accept-loss");
+        first.command(ACCEPT_LOSS).unwrap();
+        let left = wait_for("a complete response", || samples(first));
+        assert!((1..SERIES).contains(&left), "{left}");
+
+        last.kill();
+        samples(first).expect_err("the last copies are out of reach");
+        wait_warning(first, "the last copy");
+        let later = first.query("m", Some(now_ms() + 3_600_000)).unwrap();
+        assert!(!later.warnings.concat().contains("the last copy"), "{later:?}");
+
+        last.start();
+        nodes.iter().for_each(|node| assert_samples(node, left));
+    });
+}

@@ -266,8 +266,8 @@ fn a_restored_disk_keeps_what_was_written_after_a_deletion() {
         node.kill();
         node.start_on(&snapshot);
         // The others tell the node that its disk is an old copy, and the next start takes a new ID.
-        wait_for("the node to end", || node.host.has_ended().then_some(()).ok_or(String::new()));
-        node.restart();
+        node.wait_end();
+        node.start();
         node.wait_log("this node has nothing left of deleted", 2);
         wait_for("all series", || {
             let count = node.query("count(last_over_time(m[1h]))", None)?.by_label("").remove("");

@@ -1,0 +1,169 @@
+//! What alerts keep over a restart, rules that use the tenant label, and rules that need the bucket.
+
+use serde_json::{Value, json};
+use tests::query;
+use tests::write::labels;
+
+use super::nodes::{Node, cluster, started};
+use super::{now_ms, simulate, wait_for};
+
+const TENANT: &str = "shop";
+const ALERTS: &str = r#"
+groups:
+- name: g
+  interval: 1s
+  rules:
+  - {record: 'job:cap', expr: 'max without (instance) (cap)', labels: {tenant_id: shop}}
+  - {alert: Full, expr: 'sum without (instance) (used) / job:cap > 0.9'}
+  - {alert: Gone, expr: 'absent(x{tenant_id="shop"})', for: 1s}
+  - {alert: Orders, expr: 'sum by (tenant_id) (orders) > 50'}
+  - {alert: Team, expr: 'label_replace(used, "team", "$1", "tenant_id", "(.+)")'}
+  - {alert: Kept, expr: 'y{job="a"} > 0', keep_firing_for: 10m, annotations: {was: '{{ $value }}'}}
+  - {alert: Kept, expr: 'y{job="b"} > 0', keep_firing_for: 10m}
+  - {alert: Broken, expr: 'vector(1)', annotations: {text: '{{ query "none" | first }}'}}
+"#;
+const SLI_RULES: &str = "
+groups:
+- name: sli
+  interval: 1s
+  rules:
+  - {record: 'err:now', expr: 'max_over_time(err[3m])'}
+  - {record: 'err:30d', expr: 'min_over_time(err[30d])'}
+  - {record: 'err:twice', expr: '2 * err:30d'}
+  - {record: 'err:max', expr: 'max_over_time(err[7d])', labels: {window: 7d}}
+  - {record: 'err:max', expr: 'max_over_time(err[3m])', labels: {window: short}}
+  - {record: 'err:burn', expr: 'err:max{window=\"short\"} * 10'}
+- name: page
+  interval: 1s
+  rules: [{alert: Burn, expr: 'err:burn > 10'}]
+";
+
+fn send(node: &Node, pairs: &[(&str, &str)], value: f64) {
+    send_at(node, pairs, now_ms(), value);
+}
+
+fn send_at(node: &Node, pairs: &[(&str, &str)], time_ms: i64, value: f64) {
+    wait_for("a write", || node.write(TENANT, &[(labels(pairs), vec![(time_ms, value)])]));
+}
+
+fn list(node: &Node, route: &str) -> Result<Value, String> {
+    Ok(query::answer(node.get(&format!("/api/v1/{route}")))?.complete()?.data)
+}
+
+fn alerts(node: &Node) -> Result<Vec<Value>, String> {
+    let alerts = list(node, "alerts")?["alerts"].as_array().cloned().unwrap_or_default();
+    let is_settled = alerts.len() == 7 && alerts.iter().all(|alert| alert["state"] == "firing");
+    if is_settled { Ok(alerts) } else { Err(format!("{alerts:?}")) }
+}
+
+#[track_caller]
+fn wait_values(node: &Node, query: &str, expected: &[&str]) {
+    wait_for(query, || {
+        let series = node.query(query, None)?.series();
+        let values = Vec::from_iter(series.iter().map(|series| &*series.points[0].1));
+        if values == expected { Ok(()) } else { Err(format!("{series:?}")) }
+    });
+}
+
+#[test]
+fn alerts_are_right_with_the_tenant_label_and_the_same_after_a_restart() {
+    simulate(|| {
+        let [mut node] = started(cluster(&["--rules.alert-wait=1s"]));
+        node.set_rule_file(TENANT, ALERTS);
+        send(&node, &[("__name__", "cap")], 100.0);
+        send(&node, &[("__name__", "used")], 95.0);
+        send(&node, &[("__name__", "orders"), ("tenant_id", "c1")], 60.0);
+        send(&node, &[("__name__", "orders"), ("tenant_id", "c2")], 70.0);
+        send(&node, &[("__name__", "y"), ("job", "a")], 3.0);
+        wait_for("the alerts", || alerts(&node));
+        send(&node, &[("__name__", "y"), ("job", "a")], f64::from_bits(proto::STALE_NAN_BITS));
+        wait_values(&node, "count_over_time(ALERTS_KEPT_SINCE[1m]) > bool 2", &["1"]);
+        let before = alerts(&node).unwrap();
+        let expected = json!([
+            {"alertname": "Full", "tenant_id": "shop"},
+            {"alertname": "Gone", "tenant_id": "shop"},
+            {"alertname": "Orders", "tenant_id": "shop", "exported_tenant_id": "c1"},
+            {"alertname": "Orders", "tenant_id": "shop", "exported_tenant_id": "c2"},
+            {"alertname": "Team", "tenant_id": "shop", "team": "shop"},
+            {"alertname": "Kept", "tenant_id": "shop", "job": "a"},
+            {"alertname": "Broken", "tenant_id": "shop"},
+        ]);
+        assert_eq!(Value::from_iter(before.iter().map(|alert| alert["labels"].clone())), expected);
+        let broken = &list(&node, "rules").unwrap()["groups"][0]["rules"][7];
+        assert_eq!(broken["lastError"], "annotation text: first: the vector is empty");
+        let page = node.get("/metrics").body;
+        let count = page.split("granary_rule_template_failures_total{tenant=\"shop\"} ").nth(1);
+        assert!(count.is_some_and(|count| !count.starts_with('0')), "{page}");
+
+        node.stop();
+        node.start();
+        node.wait_ready();
+        assert_eq!(wait_for("the alerts", || alerts(&node)), before);
+        assert_eq!(before[5]["annotations"]["was"], "3");
+    });
+}
+
+#[test]
+fn a_new_group_continues_the_timers_of_a_prometheus() {
+    simulate(|| {
+        let [node] = started(cluster(&[]));
+        let since = (now_ms() / 1000 - 7200) as f64;
+        for pod in ["old", "new"] {
+            send_at(&node, &[("__name__", "down"), ("pod", pod)], now_ms() - 10_000, 1.0);
+        }
+        for pod in ["old", "gone"] {
+            let name = ("__name__", "ALERTS_FOR_STATE");
+            let pairs = [name, ("alertname", "Down"), ("pod", pod), ("prometheus_replica", "0")];
+            send_at(&node, &pairs, now_ms() - 10_000, since);
+        }
+        // Its server has stopped.
+        let name = ("__name__", "ALERTS_FOR_STATE");
+        let pairs = [name, ("alertname", "Down"), ("pod", "new"), ("prometheus_replica", "1")];
+        send_at(&node, &pairs, now_ms() - 120_000, since);
+        let group = "name: g\ninterval: 5s\nrules: [{alert: Down, expr: down == 1, for: 1h}]";
+        node.add_group(TENANT, group);
+        wait_values(&node, "ALERTS{alertstate='firing', pod='old'}", &["1"]);
+        wait_values(&node, "ALERTS{alertstate='pending', pod='new'}", &["1"]);
+        wait_values(&node, "count(ALERTS)", &["2"]);
+    });
+}
+
+#[test]
+fn an_unreadable_block_stops_only_the_rules_that_read_it_and_they_catch_up() {
+    simulate(|| {
+        let [node] = started(cluster(&[
+            "--tsdb.min-block-duration=10s",
+            "--tsdb.window-grace=1s",
+            "--tsdb.late-part-interval=1s",
+            "--tsdb.retention=1h",
+            "--sync-block-duration=500ms",
+        ]));
+        let bucket = node.bucket();
+        send_at(&node, &[("__name__", "err")], now_ms() - 2 * 3_600_000, 0.5);
+        let block = wait_for("a block that is only in the bucket", || {
+            bucket.blocks().pop().filter(|_| node.blocks().is_empty()).ok_or_else(String::new)
+        });
+        let path = format!("{}/chunks/000001", block.ulid);
+        let chunks = bucket.objects()[&path].to_vec();
+        bucket.remove_where(|other| other == path);
+
+        send(&node, &[("__name__", "err")], 5.0);
+        node.set_rule_file(TENANT, SLI_RULES);
+        wait_values(&node, "ALERTS{alertname='Burn', alertstate='firing'}", &["1"]);
+        let rules = &list(&node, "rules?rule_group[]=sli").unwrap()["groups"][0]["rules"];
+        assert_eq!([0, 1, 2].map(|at| rules[at]["health"].as_str().unwrap()), ["ok", "err", "err"]);
+        assert!(rules[1]["lastError"].as_str().unwrap().contains("the bucket"), "{rules}");
+        wait_values(&node, "{__name__=~'err:30d|err:twice'}", &[]);
+
+        let first_ms = node.points("err:now").unwrap()[0].0;
+        bucket.store.write_seen(&path, chunks);
+        let twice = wait_for("the missed times", || node.points("err:twice"));
+        assert_eq!(twice[0], (first_ms, "1".to_owned()));
+        wait_for("all rules", || {
+            let text = list(&node, "rules")?.to_string();
+            if text.contains("lastError") { Err(text) } else { Ok(()) }
+        });
+        let twice = node.points("err:twice").unwrap();
+        assert!(twice.array_windows().all(|[a, b]| b.0 - a.0 == 1_000 && b.1 == "1"), "{twice:?}");
+    });
+}
