@@ -8,8 +8,8 @@ use std::sync::{Arc, OnceLock};
 use cluster::state::BucketList;
 use cluster::{Answer, Cluster, Command};
 use parking_lot::Mutex;
+use rand::SeedableRng;
 use rand::rngs::StdRng;
-use rand::{RngExt, SeedableRng};
 use storage::StorageError;
 use storage::bucket::{BucketIndex, CacheDir, ListKey, Listing, Refreshed, SavedLists};
 use tokio::sync::watch;
@@ -320,6 +320,10 @@ impl Listings {
             return Ok(());
         }
         let known = self.known.borrow().clone();
+        if known.at.is_none() && self.is_own_unchecked(ulid) {
+            self.note_lost(agreed);
+            return Ok(());
+        }
         let key = ListKey { ulid, crc32c: agreed.crc32c };
         let is_same = known.key == Some(key) && known.found.marked == 0;
         let found = match is_same {
@@ -376,8 +380,7 @@ impl Listings {
         list: BucketList,
     ) -> Result<(), StorageError> {
         let time_ms = u64::try_from(list.listed_ms).unwrap_or(0);
-        let key = saved.save(listing, || Ulid::from_parts(time_ms, self.random.lock().random()));
-        let key = key.await?;
+        let key = saved.save(listing, || self.new_list_id(time_ms)).await?;
         if self.is_private {
             return Ok(());
         }

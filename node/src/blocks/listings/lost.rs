@@ -5,8 +5,10 @@
 //! recent list can go on from that. A node without one cannot tell what its bucket lacks.
 
 use cluster::state::BucketList;
+use rand::RngExt;
 use storage::StorageError;
 use tokio::time::{Duration, Instant};
+use ulid::Ulid;
 
 use super::{Listings, TIME_SKEW_MAX};
 use crate::config::millis;
@@ -77,6 +79,21 @@ impl Listings {
             && self.is_outdated(&known)
             && known.at.is_some()
             && self.age_of(&known) <= self.age_max
+    }
+
+    /// The ID of a new list. If this node may be on the wrong bucket, it ends like the node's ID.
+    pub(super) fn new_list_id(&self, time_ms: u64) -> Ulid {
+        let mut bits: u128 = self.random.lock().random();
+        if self.doubts_bucket() {
+            bits = bits << u32::BITS | u128::from(self.cluster.node_id().0 as u32);
+        }
+        Ulid::from_parts(time_ms, bits)
+    }
+
+    /// Whether this node made a list while it may have been on the wrong bucket. After a restart
+    /// it could load that list, and would take it for proof of the right bucket.
+    pub(super) fn is_own_unchecked(&self, list: Ulid) -> bool {
+        list.random() as u32 == self.cluster.node_id().0 as u32
     }
 
     pub(super) fn is_lost(&self, agreed: &BucketList) -> bool {

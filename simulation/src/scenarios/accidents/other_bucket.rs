@@ -1,6 +1,7 @@
 //! Nodes restart with another bucket, by a typo or in a move, after their disks have dropped blocks.
 
 use super::*;
+use crate::world::store::BucketFault;
 
 /// The leader renews each lease at least once in this time.
 const HEARTBEAT_MS: i64 = 1_000;
@@ -30,15 +31,43 @@ fn restart_on(node: &mut Node, bucket: &Bucket) {
     node.restart();
 }
 
+/// The last node has claimed an empty bucket.
+fn claimed_by_mistake() -> [Node; 3] {
+    let mut nodes = start();
+    write_into_the_bucket(&nodes);
+    restart_on(&mut nodes[2], &Bucket::new("typo"));
+    nodes[2].wait_unready("bucket claim");
+    wait_for("the claim", || nodes[2].command("bucket/claim"));
+    nodes
+}
+
+#[test]
+fn a_node_on_the_wrong_bucket_does_not_trust_its_own_list_after_a_restart() {
+    simulate(|| {
+        let [healthy, _other, mut mistaken] = claimed_by_mistake();
+        pause(30 * HEARTBEAT_MS);
+        // Otherwise the others would replace its list before it has started.
+        healthy.bucket().store.fail(BucketFault::Unreachable, 100);
+        wait_for("its own list to be the agreed one", || {
+            let state = mistaken.host.running().unwrap().cluster.state();
+            let key = &state.bucket_list.as_ref().unwrap().key;
+            let is_own = mistaken.bucket().objects().keys().any(|path| path.ends_with(key));
+            is_own.then_some(()).ok_or(key.clone())
+        });
+        mistaken.restart();
+        mistaken.wait_ready();
+        healthy.bucket().store.heal();
+        for _ in 0..30 {
+            samples(&mistaken).expect_err("its bucket lacks the samples");
+            pause(HEARTBEAT_MS);
+        }
+    });
+}
+
 #[test]
 fn after_a_mistaken_claim_only_the_node_with_the_wrong_bucket_warns() {
     simulate(|| {
-        let nodes = start();
-        write_into_the_bucket(&nodes);
-        let [healthy @ .., mut mistaken] = nodes;
-        restart_on(&mut mistaken, &Bucket::new("typo"));
-        mistaken.wait_unready("bucket claim");
-        wait_for("the claim", || mistaken.command("bucket/claim"));
+        let [healthy @ .., mut mistaken] = claimed_by_mistake();
         for round in 0..40 {
             // By then, the warning can only come from lists that the others saved after the claim.
             if round == 30 {
