@@ -9,42 +9,42 @@ use super::{now_ms, simulate, wait_for};
 
 const LATE_SECONDS: i64 = 40;
 
-fn send(node: &Node, tenant: &str, seconds: Range<i64>) {
+fn send(node: &Node, seconds: Range<i64>) {
     let samples = seconds.map(|second| (second * 1000, (second * second % 97) as f64)).collect();
-    node.write(tenant, &[(labels(&[("__name__", "load")]), samples)]).unwrap();
+    node.write("a", &[(labels(&[("__name__", "load")]), samples)]).unwrap();
 }
 
 #[test]
 fn a_sender_that_is_40_s_late_gives_the_same_recorded_values() {
     simulate(|| {
-        let [node] = started(cluster(&[]));
+        let [[punctual], [late]] = [(); 2].map(|()| started(cluster(&[])));
         let mut next = now_ms() / 1000;
-        send(&node, "punctual", next - 120..next);
-        send(&node, "late", next - 120..next - LATE_SECONDS);
-        let group =
-            "{name: g, interval: 1s, rules: [{record: sum, expr: 'sum_over_time(load[10s])'}]}";
-        for tenant in ["punctual", "late"] {
-            node.add_group(tenant, group);
-        }
-        let late = wait_for("results of the late sender", || {
+        send(&punctual, next - 120..next);
+        send(&late, next - 120..next - LATE_SECONDS);
+        let rule = "{record: sum, expr: 'sum_over_time(load[10s])'}";
+        let rules = format!("groups: [{{name: g, interval: 1s, rules: [{rule}]}}]");
+        punctual.set_rule_file("a", &rules);
+        late.set_rule_file("a", &rules);
+        let results = wait_for("results of the late sender", || {
             let now = now_ms() / 1000;
             if now > next {
-                send(&node, "punctual", next..now);
-                send(&node, "late", next - LATE_SECONDS..now - LATE_SECONDS);
+                send(&punctual, next..now);
+                send(&late, next - LATE_SECONDS..now - LATE_SECONDS);
                 next = now;
             }
-            let found = node.points("sum{tenant_id='late'}")?;
+            let found = late.points("sum")?;
             (found.len() >= 5).then_some(found).ok_or("too few".to_owned())
         });
-        let punctual = node.points("sum{tenant_id='punctual'}").unwrap();
-        let first_ms = late[0].0.max(punctual[0].0);
-        let [late, punctual] = [late, punctual].map(|mut points| {
-            points.retain(|(time_ms, _)| *time_ms >= first_ms);
-            points
-        });
-        assert!(late.len() >= 4 && late == punctual[..late.len()], "{late:?}, {punctual:?}");
-        let lag = node.query("max(max_over_time(granary_rule_group_data_lag_seconds[1h]))", None);
-        assert_eq!(lag.unwrap().by_label("")[""], "0");
+        // The two groups may begin in different seconds.
+        let expected = punctual.points("sum").unwrap();
+        let shared = Vec::from_iter(results.into_iter().filter(|it| it.0 >= expected[0].0));
+        let has_all = expected.windows(shared.len()).any(|window| window == shared);
+        assert!(shared.len() >= 4 && has_all, "{shared:?}, {expected:?}");
+        for node in [punctual, late] {
+            let lag =
+                node.query("max(max_over_time(granary_rule_group_data_lag_seconds[1h]))", None);
+            assert_eq!(lag.unwrap().by_label("")[""], "0");
+        }
     });
 }
 

@@ -1,5 +1,5 @@
 //! Operators' accidents: a node deletes nothing on trust, and answers in full or says that it does
-//! not.
+//! not. These check a command's output or need real files; the others are scenarios of the simulator.
 
 use std::path::Path;
 use std::time::Duration;
@@ -26,8 +26,6 @@ const QUICK: [&str; 4] = [
 ];
 const SHORT_RETENTION: &str = "--tsdb.retention=1m";
 const OLD_MS: i64 = 10 * 60_000;
-/// Nodes always ask the bucket for times before their first seconds. This age is after those.
-const FUTURE_MS: i64 = -12_000;
 
 fn plan(nodes: usize) -> ClusterPlan {
     let copies = format!("--receive.replication-factor={}", nodes.min(2));

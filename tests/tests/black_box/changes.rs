@@ -7,9 +7,9 @@ mod years;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tests::clock::{now_ms, wait_for};
+use tests::clock::wait_for;
 use tests::workload::Workload;
-use tests::{Cluster, ClusterPlan, Node, write};
+use tests::{Cluster, ClusterPlan, Node};
 
 const TENANTS: [&str; 2] = ["one", "two"];
 const SERIES: usize = 20;
@@ -48,19 +48,6 @@ fn copies_and_routes_change_under_load() {
     let error = String::from_utf8_lossy(&refused.stderr);
     assert!(!refused.status.success() && error.contains("add nodes first"), "{error}");
     finish(workload, &cluster);
-}
-
-/// The hashring opens only when the stopped node's lease has ended, which takes 12 seconds.
-#[test]
-fn the_first_write_waits_for_a_stopped_node_as_long_as_its_request_may() {
-    let plan = ClusterPlan::of(3).flag("--receive.replication-factor=2");
-    let mut cluster = plan.flag("--receive.request-timeout=50s").start();
-    let leader = cluster.nodes[0].status().unwrap()["cluster"]["leader"].clone();
-    let follower = cluster.nodes.iter().position(|node| leader != node.id()).unwrap();
-    cluster.nodes.remove(follower).kill();
-    let series = [(write::labels(&[("__name__", "up")]), vec![(now_ms(), 1.0)])];
-    let response = write::write(cluster.nodes[0].at.write, Some("one"), &series).unwrap();
-    assert_eq!(response.status, 204, "{}", response.body);
 }
 
 fn finish(workload: Workload, cluster: &Cluster) {

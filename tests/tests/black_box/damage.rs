@@ -248,33 +248,6 @@ fn without_a_bucket_damage_is_shown_until_it_is_accepted_and_rules_go_on() {
 }
 
 #[test]
-fn without_a_bucket_damage_ends_when_its_samples_have_expired() {
-    let mut cluster = ClusterPlan::of(1)
-        .flag("--tsdb.min-block-duration=10s")
-        .flag("--tsdb.window-grace=1s")
-        .flag("--tsdb.retention=10s")
-        .make();
-    let node = &mut cluster.nodes[0];
-    node.flags.retain(|flag| !flag.starts_with("--objstore."));
-    node.start();
-    node.wait_ready();
-    let workload = Workload::start(vec![node.at.write], &TENANTS, SERIES);
-    workload.wait_more(WRITES);
-    node.kill();
-    remove_the_head(&node.data);
-    node.start();
-    node.wait_log("is gone", LIMIT);
-    node.wait_ready();
-    wait_for("the damage to expire", 2 * LIMIT, || {
-        match metric(node.at.http, "granary_journal_damaged_frames")? {
-            0.0 => Ok(()),
-            frames => Err(format!("{frames} frames are damaged")),
-        }
-    });
-    workload.finish();
-}
-
-#[test]
 fn damaged_spilled_chunks_heal_before_another_node_goes() {
     let mut cluster = spilled(3);
     let node = &mut cluster.nodes[0];

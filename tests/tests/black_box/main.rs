@@ -2,7 +2,6 @@
 //! runs binaries in turn, and these tests mostly wait.
 
 mod acceptance;
-mod accepted_damage;
 mod accidents;
 mod alone;
 mod bad_input;

@@ -11,11 +11,10 @@ use tests::cluster::bucket_yaml;
 use tests::{Cluster, ClusterPlan, Node, parts, query, write};
 
 const LIMIT: Duration = Duration::from_secs(120);
-pub(crate) const SERIES: usize = 300;
-const SHORT_RETENTION: &str = "--tsdb.retention=1m";
+const SERIES: usize = 300;
 
 /// Three nodes that cut old samples into blocks within seconds.
-pub(crate) fn plan() -> ClusterPlan {
+fn plan() -> ClusterPlan {
     ClusterPlan::of(3)
         .flag("--receive.replication-factor=2")
         .flag("--tsdb.min-block-duration=10s")
@@ -26,7 +25,7 @@ pub(crate) fn plan() -> ClusterPlan {
 }
 
 /// Writes one sample of each series, ten minutes old.
-pub(crate) fn write_old(node: &Node) {
+fn write_old(node: &Node) {
     let time_ms = now_ms() - 600_000;
     let series = Vec::from_iter((0..SERIES).map(|n| {
         (write::labels(&[("__name__", "m"), ("n", &n.to_string())]), vec![(time_ms, 1.0)])
@@ -38,16 +37,16 @@ pub(crate) fn write_old(node: &Node) {
 }
 
 /// The number of samples, or the warning of the response.
-pub(crate) fn samples(node: &Node) -> Result<usize, String> {
+fn samples(node: &Node) -> Result<usize, String> {
     let answer = query::instant(node.at.http, "sum(count_over_time(m[1d]))", None)?.complete()?;
     Ok(answer.series().first().map_or(0, |sum| sum.points[0].1.parse().expect("a whole number")))
 }
 
-pub(crate) fn wait_complete(node: &Node) -> usize {
+fn wait_complete(node: &Node) -> usize {
     wait_for("a complete response", LIMIT, || samples(node))
 }
 
-pub(crate) fn wait_warning(node: &Node, text: &str) {
+fn wait_warning(node: &Node, text: &str) {
     wait_for(&format!("a warning with {text:?}"), LIMIT, || match samples(node) {
         Err(why) if why.contains(text) => Ok(()),
         Err(why) => Err(why),
@@ -56,16 +55,6 @@ pub(crate) fn wait_warning(node: &Node, text: &str) {
             Err("it is complete".to_owned())
         }
     });
-}
-
-pub(crate) fn wait_local_blocks(cluster: &Cluster, count: usize) {
-    for node in &cluster.nodes {
-        wait_for(&format!("{count} blocks on {}", node.name), LIMIT, || {
-            let mut found = blocks(&node.data.join("blocks"));
-            found.retain(|block| !block.ulid.contains('.'));
-            if found.len() == count { Ok(()) } else { Err(format!("{found:?}")) }
-        });
-    }
 }
 
 fn upload_old_samples(cluster: &Cluster) {
@@ -158,30 +147,6 @@ fn a_claim_lists_what_it_gives_up_and_asks_only_on_a_terminal() {
 }
 
 #[test]
-#[ignore = "waits for blocks to leave the disks"]
-fn after_a_mistaken_claim_only_the_node_with_the_wrong_bucket_warns() {
-    let mut cluster = plan().flag(SHORT_RETENTION).start();
-    upload_old_samples(&cluster);
-    wait_local_blocks(&cluster, 0);
-    restart_with_typo(&mut cluster);
-    claim(&cluster.nodes[2]);
-    for round in 0..40 {
-        // By then, the warning can only come from lists that the others saved after the claim.
-        if round == 30 {
-            cluster.nodes[2].kill();
-            cluster.nodes[2].start();
-            cluster.nodes[2].wait_ready();
-        }
-        samples(&cluster.nodes[2]).expect_err("its bucket lacks the samples");
-        cluster.nodes[..2].iter().for_each(|node| assert_eq!(wait_complete(node), SERIES));
-        cluster.nodes[2].wait_heartbeats(2);
-    }
-    let bucket = cluster.bucket();
-    restart_on(&mut cluster.nodes[2], &bucket);
-    assert_eq!(wait_complete(&cluster.nodes[2]), SERIES);
-}
-
-#[test]
 fn a_node_that_has_moved_reports_no_loss_of_blocks_that_the_others_have_yet_to_upload() {
     let mut cluster = plan().start();
     let new = cluster.folder().join("new");
@@ -203,37 +168,6 @@ fn a_node_that_has_moved_reports_no_loss_of_blocks_that_the_others_have_yet_to_u
     assert!(!shown.contains("vanished"), "{shown}");
     wait_warning(node, "the bucket could not be read");
     assert!(!samples(node).unwrap_err().contains("accept the loss"));
-}
-
-#[test]
-#[ignore = "waits for blocks to leave the disks"]
-fn blocks_that_stay_behind_in_a_move_are_reported_until_the_second_copy() {
-    let mut cluster = plan().flag(SHORT_RETENTION).start();
-    let new = cluster.folder().join("new");
-    copy(&cluster.bucket(), &new);
-    upload_old_samples(&cluster);
-    wait_local_blocks(&cluster, 0);
-    // The list changes while the first node is down, so that it cannot load the agreed one.
-    cluster.nodes[0].kill();
-    let partial = cluster.bucket().join("7ZZZZZZZZZ0000000000000000");
-    std::fs::create_dir(&partial).unwrap();
-    std::fs::write(partial.join("index"), "x").unwrap();
-    wait_for("a new list", LIMIT, || {
-        let shown = cluster.nodes[1].ask_json(&["bucket", "show"]);
-        if shown["bucket"]["partial"] == 1 { Ok(()) } else { Err(shown.to_string()) }
-    });
-    // It learns of that list, but the bucket that it tries first does not have it.
-    let unmounted = cluster.folder().join("unmounted");
-    start_on(&mut cluster.nodes[0], &unmounted);
-    cluster.nodes[0].wait_heartbeats(3);
-    for at in 0..3 {
-        restart_on(&mut cluster.nodes[at], &new);
-        cluster.wait_ready();
-        wait_warning(&cluster.nodes[at], "the bucket could not be read");
-    }
-    cluster.nodes.iter().for_each(|node| wait_warning(node, "from the old bucket"));
-    blocks(&cluster.bucket()).iter().for_each(|it| copy(&it.folder, &new.join(&it.ulid)));
-    cluster.nodes.iter().for_each(|node| assert_eq!(wait_complete(node), SERIES));
 }
 
 #[test]

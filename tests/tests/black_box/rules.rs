@@ -10,12 +10,9 @@ use tests::query::{self, ask_by_get};
 mod alertmanager;
 mod api;
 mod backfill;
-mod bucket;
 mod failover;
 mod files;
-mod late;
 mod sources;
-mod takeover;
 
 const LIMIT: Duration = Duration::from_secs(90);
 

@@ -1,4 +1,4 @@
-//! Nodes come, go and die in clusters without a bucket, with query nodes, or during a drain.
+//! Nodes are drained, die or freeze.
 
 use super::*;
 
@@ -46,46 +46,6 @@ fn a_new_cluster_is_ready_only_when_it_takes_all_commands() {
 }
 
 #[test]
-fn without_a_bucket_lost_disks_count_for_their_time_until_the_loss_is_accepted() {
-    let mut cluster = start_without_bucket(plan(3));
-    write_aged(&cluster.nodes[0], 0);
-    for node in &mut cluster.nodes[..2] {
-        node.kill();
-        std::fs::remove_dir_all(&node.data).unwrap();
-        node.start();
-        wait_for("the new node to be ready", LIMIT, || {
-            // The second disk needs an operator.
-            if let Err(why) = node.is_ready()
-                && let Some(command) = why.split('`').find(|text| text.starts_with("granary ring"))
-            {
-                node.ask(&command.split(' ').skip(1).collect::<Vec<_>>());
-            }
-            node.is_ready()
-        });
-        assert_eq!(ring(node)["disks_spare"], 0);
-    }
-    let node = &cluster.nodes[2];
-    assert_flagged(node, "accept-loss");
-    wait_for("a complete answer for a time of which the disks had no samples", LIMIT, || {
-        query::instant(node.at.http, "m", Some(now_ms() + 3_600_000))?.complete()
-    });
-    run(node, &["ring", "accept-loss", "default"]);
-    assert!(wait_for("a complete answer", LIMIT, || samples(node)) >= SERIES / 2);
-    wait_for("the lost nodes to go", LIMIT, || {
-        match ring(node)["nodes"].as_array().unwrap().len() {
-            3 => Ok(()),
-            count => Err(format!("{count} nodes")),
-        }
-    });
-    // What is left of the old samples has one copy.
-    cluster.nodes[2].kill();
-    wait_for("a flagged answer", LIMIT, || match samples(&cluster.nodes[0]) {
-        Err(why) if why.contains("its disk is lost") => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-}
-
-#[test]
 fn a_node_that_restarts_during_its_drain_finishes_it_and_joins_again() {
     let mut cluster = plan(3).start();
     write_aged(&cluster.nodes[0], 0);
@@ -104,49 +64,6 @@ fn a_node_that_restarts_during_its_drain_finishes_it_and_joins_again() {
         cluster.nodes[..2].iter().map(|node| ring(node)["nodes"].as_array().unwrap().len());
     assert_eq!(others.min(), Some(2));
     wait_unready(&cluster.nodes[2], "stop it");
-}
-
-#[test]
-fn a_node_that_joins_does_not_make_queries_need_the_bucket() {
-    let cluster = plan(3).start();
-    let time_ms = write_aged(&cluster.nodes[0], FUTURE_MS);
-    wait_blocks(&cluster.bucket(), 3);
-    let mut fourth = joiner(&cluster, "default-3");
-    fourth.start();
-    fourth.wait_ready();
-    for block in blocks(&cluster.bucket()) {
-        std::fs::write(block.folder.join("index"), "unreadable").unwrap();
-    }
-    let found = wait_for("an answer without the bucket", LIMIT, || {
-        query::instant(fourth.at.http, "m[2s]", Some(time_ms + 1_000))?.complete()
-    });
-    assert_eq!(found.series().len(), SERIES);
-}
-
-#[test]
-fn query_nodes_do_not_take_the_majority_with_them() {
-    let mut cluster = plan(3).make();
-    for node in &mut cluster.nodes {
-        drop_flags(node, "--receive.replication-factor");
-        node.flags.push("--receive.replication-factor=1".to_owned());
-    }
-    cluster.nodes[1..].iter_mut().for_each(|node| node.flags.push("--role=query".to_owned()));
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
-    wait_for("the receiver to vote alone", LIMIT, || {
-        let page = tests::http::get(cluster.nodes[0].at.http, "/metrics")?.body;
-        // Before the first heartbeats the other voters only seem to be silent.
-        let is_alone = page.contains("granary_voters{live=\"true\"} 1")
-            && page.contains("granary_voters{live=\"false\"} 0");
-        if is_alone { Ok(()) } else { Err(page) }
-    });
-    for node in &mut cluster.nodes[1..] {
-        node.kill();
-        std::fs::remove_dir_all(&node.data).unwrap();
-    }
-    restart(&mut cluster.nodes[0]);
-    write_aged(&cluster.nodes[0], 0);
-    assert_samples(&cluster.nodes[0], SERIES);
 }
 
 #[test]
@@ -181,36 +98,6 @@ fn no_command_looks_healthy_while_a_hashring_takes_no_writes() {
         let live = members.filter(|member| member["live"] == true).count();
         if live == 1 { Ok(()) } else { Err(status.to_string()) }
     });
-}
-
-#[test]
-fn the_trouble_of_one_hashring_flags_only_its_tenants() {
-    let mut cluster =
-        ClusterPlan::of(3).ring("hard", 1).flag("--receive.replication-factor=1").start();
-    cluster.route("a", "hard");
-    write_aged(&cluster.nodes[0], 0);
-    let series = [(write::labels(&[("__name__", "m")]), vec![(now_ms(), 1.0)])];
-    wait_for("a write", LIMIT, || {
-        let response = write::write(cluster.nodes[0].at.write, Some("a"), &series)?;
-        if response.is_success() { Ok(()) } else { Err(response.body) }
-    });
-    let http = cluster.nodes[0].at.http;
-    let count = |tenants: &str| {
-        let answer = query::instant(http, &format!("count(m{{{tenants}}})"), None)?.complete()?;
-        Ok(answer.series()[0].points[0].1.clone())
-    };
-    let soft = r#"tenant_id="default-tenant""#;
-    let hard = r#"tenant_id="a""#;
-    for (down, spared, series, flagged) in [(3, soft, SERIES, hard), (1, hard, 1, soft)] {
-        cluster.nodes[down].kill();
-        assert_eq!(wait_for("a complete answer", LIMIT, || count(spared)), series.to_string());
-        for tenants in [flagged, "", r#"tenant_id=~"a|default-tenant""#, r#"tenant_id!="b""#] {
-            let answer: Result<String, String> = count(tenants);
-            assert!(answer.is_err_and(|why| why.contains("incomplete")), "{tenants}");
-        }
-        cluster.nodes[down].start();
-        cluster.wait_ready();
-    }
 }
 
 #[test]

@@ -12,52 +12,6 @@ fn trial_node(owner: &Cluster) -> Cluster {
     trial
 }
 
-fn why_idle(node: &Node) -> Option<String> {
-    node.ask_json(&["bucket", "show"])["idle"].as_str().map(str::to_owned)
-}
-
-#[test]
-fn a_single_node_changes_nothing_in_the_directory_of_a_cluster() {
-    let owner = plan(1).start();
-    write_aged(&owner.nodes[0], OLD_MS);
-    wait_blocks(&owner.bucket(), 1);
-    let trial = trial_node(&owner);
-    wait_unready(&trial.nodes[0], "it belongs to the cluster");
-    assert!(why_idle(&trial.nodes[0]).is_some());
-    let folders = std::fs::read_dir(owner.bucket().join("granary")).unwrap();
-    assert_eq!(folders.count(), 1, "the trial node has left a marker");
-    assert_samples(&owner.nodes[0], SERIES);
-}
-
-#[test]
-fn beside_another_single_node_compaction_and_deletions_wait_for_a_claim() {
-    let mut first = plan(1).make();
-    drop_flags(&mut first.nodes[0], "--objstore.shared-directory");
-    first.nodes[0].start();
-    first.wait_ready();
-    write_aged(&first.nodes[0], OLD_MS);
-    wait_blocks(&first.bucket(), 1);
-    let tenant = blocks(&first.bucket())[0].label("tenant_id");
-
-    let mut second = trial_node(&first);
-    second.wait_ready();
-    let node = &mut second.nodes[0];
-    wait_for("compaction to wait", LIMIT, || match why_idle(node) {
-        Some(why) if why.contains("granary bucket claim") => Ok(()),
-        other => Err(format!("{other:?}")),
-    });
-    wait_for("the deletion to begin", LIMIT, || {
-        let output = node.ask(&["tenant", "delete", &tenant, "--yes"]);
-        output.status.success().then_some(()).ok_or(format!("{output:?}"))
-    });
-    node.wait_log("a deleted tenant is not gone yet", LIMIT);
-    assert!(blocks(&first.bucket()).iter().any(|block| !block.is_marked()));
-
-    run(node, &["bucket", "claim"]);
-    wait_blocks(&first.bucket(), 0);
-    assert_flagged(&first.nodes[0], "bucket claim");
-}
-
 /// Also returns the id of its cluster.
 fn lost_node_with_a_deletion() -> (Cluster, String) {
     let mut lost = plan(1).flag("--web.enable-admin-api").make();

@@ -1,4 +1,4 @@
-//! The disks of all nodes are rolled back to snapshots, or lost.
+//! The disks of all nodes are lost, or blocks of a deleted tenant come back.
 
 use std::fs;
 use std::process::Command;
@@ -74,52 +74,8 @@ fn assert_alert_fires(node: &Node) {
     });
 }
 
-fn take_snapshot(node: &Node) {
-    let mut copy = Command::new("cp");
-    copy.arg("-a").arg(&node.data).arg(node.data.with_extension("snapshot"));
-    assert!(copy.status().expect("cp can be run").success());
-}
-
-fn start_on_snapshot(node: &mut Node) {
-    fs::remove_dir_all(&node.data).expect("the node has stopped");
-    fs::rename(node.data.with_extension("snapshot"), &node.data).expect("a snapshot");
-    node.start();
-}
-
 fn stop_all(cluster: &mut Cluster) {
     cluster.nodes.iter_mut().for_each(Node::kill);
-}
-
-#[test]
-fn restored_snapshots_catch_up_with_the_bucket_and_warn_of_what_is_lost() {
-    let mut cluster = plan(3).flag("--compact=off").start();
-    write_now(&cluster.nodes[0], "a", "m");
-    write_now(&cluster.nodes[0], "gone", "m");
-    wait_uploaded(&cluster, "a", 1);
-    stop_all(&mut cluster);
-    cluster.nodes.iter().for_each(take_snapshot);
-    cluster.nodes.iter_mut().for_each(Node::start);
-    cluster.wait_ready();
-    write_now(&cluster.nodes[0], "a", "m");
-    write_now(&cluster.nodes[0], "newer", "m");
-    add_alert(&cluster.nodes[0]);
-    wait_uploaded(&cluster, "a", 2);
-    wait_uploaded(&cluster, "newer", 1);
-    delete_tenant(&cluster.nodes[0], "gone");
-    wait_backup(&cluster);
-
-    stop_all(&mut cluster);
-    cluster.nodes.iter_mut().for_each(start_on_snapshot);
-    cluster.wait_ready();
-    cluster.nodes.iter().for_each(|node| assert_flagged(node, "accept-loss"));
-    assert_alert_fires(&cluster.nodes[1]);
-    run(&cluster.nodes[0], &["ring", "accept-loss", "default"]);
-    cluster.nodes.iter().for_each(|node| assert_samples(node, 3 * SERIES));
-    wait_for("the deleted tenant to leave the disks", LIMIT, || {
-        let folders = cluster.nodes.iter().map(|node| node.data.join("blocks"));
-        let mut all = folders.chain([cluster.bucket()]).flat_map(|folder| blocks(&folder));
-        all.find(|block| block.label("tenant_id") == "gone").map_or(Ok(()), |block| Err(block.ulid))
-    });
 }
 
 #[test]
@@ -169,62 +125,6 @@ fn one_command_rebuilds_a_cluster_from_its_bucket_and_says_what_is_missing() {
 }
 
 #[test]
-fn a_late_mount_and_a_damaged_heartbeat_bring_no_deleted_tenant_back() {
-    let mut cluster = plan(1).start();
-    let bucket = cluster.bucket();
-    let away = cluster.folder().join("away");
-    let folder = bucket.join("granary").join(cluster_id(&cluster.nodes[0]));
-    write_now(&cluster.nodes[0], "gone", "m");
-    stop_all(&mut cluster);
-    take_snapshot(&cluster.nodes[0]);
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    add_alert(&cluster.nodes[0]);
-    delete_tenant(&cluster.nodes[0], "gone");
-    wait_backup(&cluster);
-
-    stop_all(&mut cluster);
-    fs::write(folder.join("heartbeat.json"), "{").unwrap();
-    fs::rename(&bucket, &away).unwrap();
-    let node = &mut cluster.nodes[0];
-    start_on_snapshot(node);
-    wait_unready(node, "not mounted");
-    // The old samples get into a block that is younger than the deletion.
-    wait_blocks(&node.data.join("blocks"), 1);
-    let _ = fs::remove_dir_all(&bucket);
-    fs::rename(&away, &bucket).unwrap();
-    node.wait_ready();
-    assert_flagged(node, "accept-loss");
-    run(node, &["ring", "accept-loss", "default"]);
-    assert_alert_fires(node);
-    assert_samples(node, 0);
-    assert!(blocks(&bucket).iter().all(|block| block.label("tenant_id") != "gone"));
-}
-
-#[test]
-fn a_copy_of_a_disk_beside_the_original_leaves_the_bucket_alone() {
-    let mut cluster = plan(1).start();
-    write_now(&cluster.nodes[0], "a", "m");
-    wait_blocks(&cluster.bucket(), 1);
-    stop_all(&mut cluster);
-    take_snapshot(&cluster.nodes[0]);
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    write_now(&cluster.nodes[0], "a", "m");
-    wait_blocks(&cluster.bucket(), 2);
-
-    let mut twin = plan(1).objstore(&tests::cluster::bucket_yaml(&cluster.bucket())).make();
-    let copy = &mut twin.nodes[0];
-    let _ = fs::remove_dir_all(&copy.data);
-    fs::rename(cluster.nodes[0].data.with_extension("snapshot"), &copy.data).unwrap();
-    copy.start();
-    wait_unready(copy, "its disks are a copy");
-    assert!(!copy.ask(&["tenant", "delete", "a", "--yes"]).status.success());
-    assert!(samples(copy).unwrap_err().contains("status 503"));
-    assert_samples(&cluster.nodes[0], 2 * SERIES);
-}
-
-#[test]
 fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept() {
     let cluster = plan(1).start();
     let node = &cluster.nodes[0];
@@ -252,49 +152,6 @@ fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept()
 }
 
 #[test]
-fn backups_go_on_after_a_rolling_restart() {
-    let mut cluster = ClusterPlan::of(3).flag("--debug.heartbeat-period=1m").start();
-    let folder = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
-    let wait_owner = |node: &Node, starts: usize| {
-        // A node that took itself for a copy would wait for two minutes.
-        wait_for("the node to trust its disk", Duration::from_secs(90), || {
-            let count = node.log_text().matches("may now change the bucket").count();
-            if count >= starts { Ok(()) } else { Err(format!("{count} of {starts} starts")) }
-        });
-    };
-    cluster.nodes.iter().for_each(|node| wait_owner(node, 1));
-    for node in &mut cluster.nodes {
-        restart(node);
-        wait_owner(node, 2);
-    }
-    cluster.wait_ready();
-    add_alert(&cluster.nodes[0]);
-    wait_for("the backup", Duration::from_secs(45), || {
-        let text = fs::read_to_string(folder.join("backup.json")).map_err(|e| e.to_string())?;
-        if text.contains("alerting") { Ok(()) } else { Err(text) }
-    });
-}
-
-#[test]
-fn a_snapshot_from_before_the_first_write_warns_of_what_is_lost() {
-    let mut cluster = plan(1).start();
-    let folder = cluster.bucket().join("granary").join(cluster_id(&cluster.nodes[0]));
-    stop_all(&mut cluster);
-    take_snapshot(&cluster.nodes[0]);
-    cluster.nodes[0].start();
-    write_now(&cluster.nodes[0], "a", "m");
-    wait_blocks(&cluster.bucket(), 1);
-    stop_all(&mut cluster);
-    // As if no heartbeat had come since.
-    for name in ["heartbeat.json", "backup.json"] {
-        let _ = fs::remove_file(folder.join(name));
-    }
-    start_on_snapshot(&mut cluster.nodes[0]);
-    cluster.wait_ready();
-    assert!(samples(&cluster.nodes[0]).unwrap_err().contains("accept-loss"));
-}
-
-#[test]
 fn a_cluster_that_dies_right_after_its_restore_hides_no_backup() {
     let mut cluster = plan(1).start();
     let mut lost = cluster_id(&cluster.nodes[0]);
@@ -317,84 +174,9 @@ fn a_cluster_that_dies_right_after_its_restore_hides_no_backup() {
 }
 
 #[test]
-fn deletions_from_another_bucket_do_not_follow_a_cluster_back_to_its_own() {
-    let mut cluster = plan(1).start();
-    let id = cluster_id(&cluster.nodes[0]);
-    let [bucket, saved] = [cluster.bucket(), cluster.folder().join("saved")];
-    write_now(&cluster.nodes[0], "gone", "m");
-    wait_blocks(&bucket, 1);
-    stop_all(&mut cluster);
-    assert!(Command::new("cp").arg("-a").args([&bucket, &saved]).status().unwrap().success());
-    take_snapshot(&cluster.nodes[0]);
-
-    // Staging restores a copy of the bucket, and deletes a tenant there.
-    fs::remove_dir_all(&cluster.nodes[0].data).unwrap();
-    cluster.nodes[0].start();
-    wait_unready(&cluster.nodes[0], &id);
-    run(&cluster.nodes[0], &["cluster", "restore", &id, "--force"]);
-    let staging = cluster_id(&cluster.nodes[0]);
-    add_alert(&cluster.nodes[0]);
-    delete_tenant(&cluster.nodes[0], "gone");
-    wait_backup(&cluster);
-
-    let node = &mut cluster.nodes[0];
-    node.kill();
-    start_on_snapshot(node);
-    wait_unready(node, &staging);
-    run(node, &["bucket", "claim", &staging]);
-    node.kill();
-    fs::remove_dir_all(&bucket).unwrap();
-    fs::rename(&saved, &bucket).unwrap();
-    node.start();
-    wait_unready(node, "would erase history here");
-    assert!(!node.ask(&["bucket", "claim"]).status.success());
-    assert_eq!(blocks(&bucket).len(), 1);
-}
-
-#[test]
 fn a_claim_with_a_mistyped_id_is_refused() {
     let cluster = plan(1).start();
     let output = cluster.nodes[0].ask(&["bucket", "claim", &"0123".repeat(8)]);
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success() && text.contains("has used this bucket"), "{text}");
-}
-
-#[test]
-fn disks_with_a_deletion_from_a_test_can_neither_use_nor_claim_the_real_bucket() {
-    let mut cluster = plan(1).start();
-    let [bucket, saved] = [cluster.bucket(), cluster.folder().join("saved")];
-    write_now(&cluster.nodes[0], "gone", "m");
-    wait_blocks(&bucket, 1);
-    stop_all(&mut cluster);
-    assert!(Command::new("cp").arg("-a").args([&bucket, &saved]).status().unwrap().success());
-    take_snapshot(&cluster.nodes[0]);
-    // First the test and then production run, each on its own disk and bucket.
-    let tested = cluster.folder().join("tested");
-    cluster.nodes[0].start();
-    cluster.wait_ready();
-    let path = bucket.join("granary").join(cluster_id(&cluster.nodes[0]));
-    add_alert(&cluster.nodes[0]);
-    delete_tenant(&cluster.nodes[0], "gone");
-    wait_backup(&cluster);
-    let node = &mut cluster.nodes[0];
-    node.kill();
-    fs::rename(&node.data, &tested).unwrap();
-    fs::remove_dir_all(&bucket).unwrap();
-    fs::rename(&saved, &bucket).unwrap();
-    let before = fs::read(path.join("heartbeat.json")).ok();
-    fs::rename(node.data.with_extension("snapshot"), &node.data).unwrap();
-    node.start();
-    wait_for("a heartbeat", LIMIT, || {
-        let found = fs::read(path.join("heartbeat.json")).ok();
-        if found == before { Err(format!("{found:?}")) } else { Ok(()) }
-    });
-
-    node.kill();
-    fs::remove_dir_all(&node.data).unwrap();
-    fs::rename(&tested, &node.data).unwrap();
-    node.start();
-    wait_unready(node, "was not made in this bucket");
-    let refusal = node.ask(&["bucket", "claim"]).stderr;
-    assert!(String::from_utf8_lossy(&refusal).contains("was not made in this bucket"));
-    assert_eq!(blocks(&bucket).len(), 1);
 }

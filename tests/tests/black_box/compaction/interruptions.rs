@@ -3,7 +3,7 @@
 use tests::clock::wait_for;
 use tests::gcs::Gcs;
 use tests::node::granary;
-use tests::{Cluster, ClusterPlan, Node, http, parts, query};
+use tests::{Cluster, ClusterPlan, Node, http, parts};
 
 use super::{DAY_MS, History, LIMIT, plan};
 
@@ -99,58 +99,4 @@ fn no_deletion_begins_while_the_bucket_belongs_to_another_cluster() {
         assert!(!response.is_success(), "{response:?}");
         response.body.contains("belongs to the cluster").then_some(()).ok_or(response.body)
     });
-}
-
-fn restart(node: &mut Node, meanwhile: impl FnOnce(&Node)) {
-    node.terminate();
-    node.wait_end();
-    meanwhile(node);
-    node.start();
-}
-
-#[test]
-fn a_restored_disk_keeps_what_was_written_after_a_deletion() {
-    let mut cluster = ClusterPlan::of(3).flag("--receive.replication-factor=1").start();
-    let series: Vec<_> = (0..60)
-        .map(|n| tests::write::labels(&[("__name__", "m"), ("n", &n.to_string())]))
-        .map(|labels| (labels, vec![(tests::clock::now_ms(), 1.0)]))
-        .collect();
-    for is_new in [false, true] {
-        wait_for("a write", LIMIT, || {
-            let response = tests::write::write(cluster.nodes[0].at.write, Some("gone"), &series)?;
-            response.is_success().then_some(()).ok_or(response.body)
-        });
-        if !is_new {
-            begin_deletion(&cluster.nodes[0]);
-            wait_for("the end", LIMIT, || has_ended(&cluster.nodes[0]));
-        }
-    }
-    let snapshot = cluster.folder().join("snapshot");
-    let node = &mut cluster.nodes[2];
-    let old_id = node.id();
-    restart(node, |node| {
-        let copied =
-            std::process::Command::new("cp").arg("-a").arg(&node.data).arg(&snapshot).status();
-        assert!(copied.is_ok_and(|status| status.success()));
-    });
-    node.wait_ready();
-    // Each start raises the incarnation, also that of the copy.
-    restart(node, |_| ());
-    node.wait_ready();
-    restart(node, |node| {
-        std::fs::remove_dir_all(&node.data).and(std::fs::rename(&snapshot, &node.data)).unwrap();
-    });
-    // The others tell the node that its disk is an old copy, and the next start takes a new id.
-    node.wait_end();
-    node.start();
-    wait_for("the report under the new id", LIMIT, || {
-        let reports = node.log_text().matches("this node has nothing left of deleted").count();
-        (reports > 1).then_some(()).ok_or(reports.to_string())
-    });
-    wait_for("all series", LIMIT, || {
-        let answer = query::instant(node.at.http, "count(last_over_time(m[1h]))", None)?;
-        let count = answer.by_label("").remove("");
-        (count.as_deref() == Some("60")).then_some(()).ok_or(format!("{count:?}"))
-    });
-    assert_ne!(node.id(), old_id);
 }
