@@ -5,7 +5,6 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
 
-use tests::bucket::blocks;
 use tests::clock::{now_ms, wait_for};
 use tests::cluster::bucket_yaml;
 use tests::{Cluster, ClusterPlan, Node, parts, query, write};
