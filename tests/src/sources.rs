@@ -56,7 +56,7 @@ impl Source {
     /// Whether the file is made for tests or benches only.
     pub fn is_test(&self) -> bool {
         let parts: Vec<&str> = self.path.split('/').collect();
-        parts.iter().any(|part| ["tests", "benches"].contains(part))
+        parts.iter().any(|part| ["tests", "benches", "scenarios", "scenarios.rs"].contains(part))
             || ["tests.rs", "conformance.rs", "fakes.rs"].contains(parts.last().unwrap_or(&""))
     }
 }

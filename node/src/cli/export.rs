@@ -150,7 +150,13 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let state = match file.load(&request_of(arguments))? {
         Some(state) if state.totals.has_written() => state,
         unused => {
-            let why = "no series has samples at these times: see --tenant, --match and --start";
+            let why = match arguments.get_flag("allow-incomplete") {
+                true => {
+                    "no available series has samples at these times: see --tenant, --match and \
+                         --start, or whether nodes are down"
+                }
+                false => "no series has samples at these times: see --tenant, --match and --start",
+            };
             let start_ms = start_ms.ok_or_else(|| CliError::Failed(why.to_owned()))?;
             // What that run has left in the target is removed under its name.
             let began_ms = match &unused {

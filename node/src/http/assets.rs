@@ -83,7 +83,7 @@ mod tests {
             (Method::GET, "/graph", 200),
             (Method::HEAD, "/graph", 200),
             (Method::HEAD, "/", 302),
-            (Method::POST, "/graph", 404),
+            (Method::POST, "/graph", 405),
         ] {
             let request = TestRequest::with_uri(path).method(method.clone()).to_request();
             assert_eq!(call_service(&app, request).await.status(), status, "{method} {path}");

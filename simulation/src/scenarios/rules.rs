@@ -1,4 +1,4 @@
-//! What alerts keep over a restart, rules that use the tenant label, and rules that need the bucket.
+//! What alerts keep over a restart, and rules that use the tenant label or the bucket.
 
 use serde_json::{Value, json};
 use tests::query;

@@ -72,7 +72,10 @@ impl GcsOptions {
     }
 
     pub(super) fn open(&self, bucket: &str, variables: &Variables) -> Result<Bucket, StorageError> {
-        let mut builder = GoogleCloudStorageBuilder::new().with_bucket_name(bucket);
+        // Batches need the JSON API, and all other requests use the XML API.
+        let mut builder = GoogleCloudStorageBuilder::new()
+            .with_bucket_name(bucket)
+            .with_disable_bulk_delete(true);
         let emulator = variables.get("STORAGE_EMULATOR_HOST");
         let key = self.service_account.reveal().trim_start_matches('\u{feff}');
         if !key.is_empty() {

@@ -1,5 +1,5 @@
 //! Operators' accidents: a node deletes nothing on trust, and answers in full or says that it does
-//! not. These check a command's output or need real files; the others are scenarios of the simulator.
+//! not. These check a command's output or need real files. The simulator has the others.
 
 use std::path::Path;
 use std::time::Duration;

@@ -272,7 +272,11 @@ fn prometheus_has_the_same_rates_on_the_export_of_a_pair_whose_servers_restart()
 
 #[test]
 fn an_export_without_some_nodes_says_so() {
-    let (mut cluster, _) = start(ClusterPlan::of(3).flag("--receive.replication-factor=1"));
+    let (mut cluster, end_ms) = start(ClusterPlan::of(3).flag("--receive.replication-factor=1"));
+    // So many that the other nodes surely have some.
+    let more = (0..60).map(|n| (labels("m", "n", &n.to_string()), vec![(end_ms, 1.0)]));
+    let response = write::write(cluster.nodes[0].at.write, Some("a"), &Vec::from_iter(more));
+    assert!(response.unwrap().is_success());
     cluster.nodes[2].kill();
     let target = cluster.folder().join("out");
     let mut command = granary();

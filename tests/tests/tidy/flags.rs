@@ -6,7 +6,8 @@ use super::*;
 fn flags(text: &str) -> Vec<&str> {
     let mut found = Vec::new();
     for (at, _) in text.match_indices("--") {
-        let inner = text[..at].ends_with(|c: char| c.is_alphanumeric() || c == '-');
+        // After `#` comes the anchor of a link, which has no dots.
+        let inner = text[..at].ends_with(|c: char| c.is_alphanumeric() || c == '-' || c == '#');
         let rest = &text[at + 2..];
         let end = rest.find(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '.');
         let name = rest[..end.unwrap_or(rest.len())].trim_end_matches(['-', '.']);
@@ -32,7 +33,7 @@ fn defined_flags(text: &str) -> Vec<String> {
 
 #[test]
 fn every_flag_that_is_named_exists() {
-    // Of clap itself, cargo, curl, perf, kubectl, helm, scripts in bench, Prometheus and Thanos.
+    // Of clap, cargo, curl, sha256sum, perf, kubectl, helm, our scripts, Prometheus and Thanos.
     let others = "help long version release workspace features bin test data-urlencode call-graph \
         rounds web.enable-remote-write-receiver web.listen-address wait data-dir \
         debug.max-compaction-level deduplication.func deduplication.replica-label delete-delay \
@@ -45,7 +46,7 @@ fn every_flag_that_is_named_exists() {
         selector.relabel-config store.sd-files scrapes timings ignored on out hold short light \
         scrape.timestamp-tolerance victoria-metrics-cluster before failovers \
         storage.tsdb.retention.time nodes nightly logs ignore-daemonsets for timeout \
-        ignore-not-found reuse-values image custom";
+        ignore-not-found reuse-values image custom path check ignore-missing";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {

@@ -1,4 +1,4 @@
-//! Nodes restart with another bucket, by a typo or in a move, after their disks have dropped blocks.
+//! Nodes restart with another bucket, by a typo or in a move. Their disks have no blocks.
 
 use super::*;
 use crate::world::store::BucketFault;
