@@ -249,7 +249,8 @@ proptest::proptest! {
         let mut all = BTreeSet::new();
         let sources = Vec::from_iter(copies.iter().map(|(resolution_ms, edges)| {
             let edges = Vec::from_iter(edges.iter().map(|edge| 7 * edge));
-            let minutes = Vec::from_iter(edges.as_chunks::<2>().0.iter().flat_map(|run| run[0]..run[1]));
+            let (runs, _) = edges.as_chunks();
+            let minutes = Vec::from_iter(runs.iter().flat_map(|&[start, end]| start..end));
             all.extend(minutes.clone());
             source(&counter_with(&resets, minutes), *resolution_ms)
         }));
