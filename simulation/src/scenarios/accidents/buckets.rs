@@ -97,17 +97,3 @@ fn a_new_node_on_an_old_copy_of_the_bucket_flags_its_responses_and_no_other_node
         assert_samples(&query, SERIES);
     });
 }
-
-#[test]
-fn a_move_to_a_copy_of_the_bucket_ends_without_warnings() {
-    simulate(|| {
-        let mut nodes = started(quick::<3>(&["--compact=off"]));
-        let bucket = nodes[0].bucket();
-        let copy = bucket.copy();
-        write_aged(&nodes[0], OLD_MS);
-        wait_blocks(|| bucket.blocks(), 3);
-        move_in_turn(&mut nodes, &copy);
-        wait_blocks(|| copy.blocks(), 3);
-        nodes.iter().for_each(|node| assert_samples(node, SERIES));
-    });
-}

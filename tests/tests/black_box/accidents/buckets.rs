@@ -100,3 +100,31 @@ fn a_block_that_vanishes_from_the_bucket_flags_the_answers_until_the_loss_is_acc
         assert_samples(node, 0);
     }
 }
+
+fn copy_bucket(cluster: &Cluster, name: &str) -> String {
+    let copy = cluster.folder().join(name);
+    wait_for("a copy of the bucket", LIMIT, || {
+        let _ = fs::remove_dir_all(&copy);
+        let mut command = std::process::Command::new("cp");
+        let output = command.arg("-a").arg(cluster.bucket()).arg(&copy).output().expect("cp runs");
+        output.status.success().then_some(()).ok_or(format!("{output:?}"))
+    });
+    format!("--objstore.config={}", tests::cluster::bucket_yaml(&copy))
+}
+
+#[test]
+fn a_move_to_a_copy_of_the_bucket_ends_without_warnings() {
+    let mut cluster = plan(3).flag("--compact=off").start();
+    let on_copy = copy_bucket(&cluster, "copy");
+    write_aged(&cluster.nodes[0], OLD_MS);
+    wait_blocks(&cluster.bucket(), 3);
+    for at in 0..3 {
+        let node = &mut cluster.nodes[at];
+        drop_flags(node, "--objstore.config");
+        node.flags.push(on_copy.clone());
+        restart(node);
+        cluster.wait_ready();
+    }
+    wait_blocks(&cluster.folder().join("copy"), 3);
+    cluster.nodes.iter().for_each(|node| assert_samples(node, SERIES));
+}
