@@ -31,11 +31,11 @@ jobs:
       image: rust:1.100-bookworm
       options: --privileged --init
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: deploy/publish "$GITHUB_REF_NAME"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
       - name: Install Python
         run: |
           micromamba create -q -y -p /opt/python -c conda-forge "python=$(cat .python-version)"
@@ -43,7 +43,7 @@ jobs:
       - run: .ci/install release
       - run: . .ci/common && deploy/release --image "${IMAGE,,}"
       - run: target/release/granary demo --once
-      - uses: actions/upload-artifact@v5
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/packages
@@ -58,10 +58,10 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - uses: actions/download-artifact@v6
+      - uses: actions/download-artifact@v8
         with:
           path: target/built
       - run: buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
