@@ -42,6 +42,7 @@ mod service;
 pub mod state;
 mod status;
 mod steps;
+mod stray;
 mod tasks;
 mod voters;
 mod wire;

@@ -26,6 +26,7 @@ use crate::raft::{RaftDeps, RaftNode};
 use crate::recover;
 use crate::state::{self, ClusterState, MemberState, Registration, Role};
 use crate::steps;
+use crate::stray::SeedCheck;
 use crate::voters;
 use crate::wire::{Contact, Discovered, Heartbeat, HeartbeatReply, Reached};
 
@@ -74,6 +75,8 @@ pub struct Membership {
     pub heard_fences: Mutex<BTreeMap<NodeId, u64>>,
     /// Callers that this node asks at the moment, because a call of theirs brought news.
     pub asked: Mutex<BTreeSet<NodeId>>,
+    /// Whether the seeds belong to this node's cluster.
+    pub(crate) seed_check: Mutex<SeedCheck>,
 }
 
 impl std::fmt::Debug for Membership {
@@ -128,6 +131,7 @@ impl Membership {
         peers.learn_members(&raft.state());
         let lease = Lease::new(options.timings.lease, deps.clock.clone());
         Ok(Membership {
+            seed_check: Mutex::new(SeedCheck::new(&options.seeds)),
             options,
             identity,
             peers,
@@ -306,9 +310,16 @@ impl Membership {
         self.notes.lock().sees = sees;
     }
 
-    /// Answers a heartbeat. A node whose applied state is old, or that may run on an old copy of
-    /// its disk, takes no lease. A heartbeat of a node that Raft does not know as the leader
-    /// changes nothing: Raft may hear of a new leader a moment later, or never.
+    fn may_be_stray(&self) -> bool {
+        let members = self.raft.state().members.len();
+        let mut check = self.seed_check.lock();
+        check.record_members(members);
+        *check != SeedCheck::Passed
+    }
+
+    /// Answers a heartbeat. A node whose applied state is old, or that may be a stray or run on an
+    /// old copy of its disk, takes no lease. A heartbeat of a node that Raft does not know as the
+    /// leader changes nothing: Raft may hear of a new leader a moment later, or never.
     pub fn take_heartbeat(&self, from: NodeId, heartbeat: &Heartbeat) -> HeartbeatReply {
         let wall_ms = self.wall_ms();
         let applied = *self.raft.watch_index().borrow();
@@ -333,7 +344,8 @@ impl Membership {
         }
         self.files.lock().reported.clone_from(&heartbeat.files);
         let mut heartbeat = heartbeat.clone();
-        if applied < heartbeat.applied || self.identity.question().is_some() {
+        if self.may_be_stray() || applied < heartbeat.applied || self.identity.question().is_some()
+        {
             heartbeat.grant = None;
         }
         // A restarted node knows the latest term only from its Raft log.

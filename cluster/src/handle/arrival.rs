@@ -9,6 +9,11 @@ impl Cluster {
         self.membership.reports.lock().is_unready = !is_ready;
     }
 
+    /// Says why this node takes no lease, if it is alone and its seeds belong to another cluster.
+    pub fn why_stray(&self) -> Option<String> {
+        self.membership.seed_check.lock().why_stray()
+    }
+
     /// Names a link with a live node that has not worked since this process began.
     pub fn why_unreached(&self) -> Option<String> {
         let state = self.state();

@@ -23,11 +23,13 @@ use crate::wire::{ANYONE, Discover, Discovered};
 /// # Errors
 /// The disk failed, or the cluster was recovered as another one.
 pub async fn run(membership: Arc<Membership>) -> Result<()> {
+    // Even a registered node needs one round, because its lease waits for the check of its seeds.
+    round(&membership).await?;
     loop {
+        tokio::time::sleep(membership.options.timings.discover).await;
         if membership.is_forgotten() || !membership.is_registered(&membership.raft.state()) {
             round(&membership).await?;
         }
-        tokio::time::sleep(membership.options.timings.discover).await;
     }
 }
 
@@ -116,6 +118,7 @@ async fn ask_seeds(membership: &Membership) -> (Vec<Discovered>, bool) {
     let (seeds, mut refusal) = resolve_seeds(membership).await;
     let calls = seeds.iter().map(|seed| ask(membership, seed, &hello));
     let mut found = BTreeMap::new();
+    let mut foreign_seed = None;
     for (seed, answer) in seeds.iter().zip(join_all(calls).await) {
         match answer {
             Ok(answer) => {
@@ -123,6 +126,7 @@ async fn ask_seeds(membership: &Membership) -> (Vec<Discovered>, bool) {
             }
             Err(status) if status.code() == tonic::Code::FailedPrecondition => {
                 refusal = format!("seed {seed} refused: {}", status.message());
+                foreign_seed = Some(seed.clone());
             }
             Err(status) => match distrust(&status) {
                 Some(why) => refusal = format!("no trust between this node and seed {seed}: {why}"),
@@ -131,6 +135,7 @@ async fn ask_seeds(membership: &Membership) -> (Vec<Discovered>, bool) {
         }
     }
     membership.note_refusal(refusal);
+    membership.seed_check.lock().record_round(foreign_seed);
     let is_seed = found.remove(&membership.node_id()).is_some();
     let answers: Vec<Discovered> = found.into_values().collect();
     learn(membership, &answers);

@@ -201,6 +201,9 @@ async fn a_node_of_another_cluster_is_refused() {
     let there = theirs.start(listen(), &seeds, 0).await;
     until("it says so", || there.cluster.status().message.contains("refused")).await;
     assert_eq!(here.cluster.state().members.len(), 1);
+    tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    assert!(!there.cluster.lease().valid(), "it would serve as if it were a member");
+    assert!(here.cluster.lease().valid());
     here.kill().await;
     there.kill().await;
 }

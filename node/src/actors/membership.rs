@@ -106,6 +106,9 @@ fn without_lease(cluster: &Cluster, state: &ClusterState) -> String {
     if cluster.lease().is_suspended() {
         return SUSPENDED.to_owned();
     }
+    if let Some(why) = cluster.why_stray() {
+        return why;
+    }
     let unreachable = cluster.health().unreachable();
     let links = match unreachable.is_empty() {
         true => String::new(),

@@ -77,6 +77,7 @@ impl ClusterRouting {
             Unavailable::NoLease if self.cluster.lease().is_suspended() => {
                 Unavailable::NotReady(SUSPENDED.to_owned())
             }
+            Unavailable::NoLease => self.cluster.why_stray().map_or(error, Unavailable::NotReady),
             other => other,
         }
     }

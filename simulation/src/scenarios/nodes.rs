@@ -147,7 +147,7 @@ impl Node {
         self.bucket.clone().expect("the node has a bucket")
     }
 
-    fn address(&self) -> String {
+    pub fn address(&self) -> String {
         format!("{}:{GRPC_PORT}", self.host.name)
     }
 

@@ -59,6 +59,83 @@ fn a_node_that_joins_does_not_make_queries_need_the_bucket() {
     });
 }
 
+/// Runs a node once as the Debian package does, before it gets the flags of its cluster.
+fn run_alone(node: &mut Node) {
+    let flags = std::mem::take(&mut node.flags);
+    let bucket = node.bucket.take();
+    node.start();
+    node.wait_ready();
+    node.stop();
+    node.flags = flags;
+    node.bucket = bucket;
+}
+
+#[track_caller]
+fn assert_stray(node: &Node) {
+    let cause = "alone in its cluster";
+    node.wait_unready(cause);
+    pause(30_000);
+    assert!(node.is_ready().is_err());
+    let written = node.write(TENANT, &[(labels(&[("__name__", "m")]), vec![(now_ms(), 1.0)])]);
+    assert!(written.as_ref().is_err_and(|why| why.contains(cause)), "{written:?}");
+    assert!(samples(node).is_err(), "its response must not pass for the cluster's");
+}
+
+#[test]
+fn of_nodes_that_have_each_run_alone_only_the_first_serves_and_the_others_can_join_it() {
+    simulate(|| {
+        let mut nodes = cluster::<3>(&[]);
+        nodes.iter_mut().for_each(run_alone);
+        let [first, others @ ..] = &mut nodes;
+        first.start();
+        first.wait_ready();
+        write_aged(first, 0);
+        others.iter_mut().for_each(Node::start);
+        others.iter().for_each(assert_stray);
+        assert_samples(first, SERIES);
+
+        // Now the first one finds strays too, and serves again when they have joined.
+        first.restart();
+        assert_stray(first);
+        others.iter_mut().for_each(Node::kill);
+        others.iter_mut().for_each(|node| node.start_on(&Default::default()));
+        wait_ready(&nodes);
+        nodes.iter().for_each(|node| assert_samples(node, SERIES));
+    });
+}
+
+#[test]
+fn of_nodes_that_have_each_run_alone_and_start_together_at_most_one_serves() {
+    simulate(|| {
+        let mut nodes = cluster::<3>(&[]);
+        nodes.iter_mut().for_each(run_alone);
+        nodes.iter_mut().for_each(Node::start);
+        pause(30_000);
+        let strays = Vec::from_iter(nodes.iter().filter(|node| node.is_ready().is_err()));
+        assert!(strays.len() >= 2);
+        strays.into_iter().for_each(assert_stray);
+    });
+}
+
+#[test]
+fn a_further_node_that_has_run_alone_does_not_serve_and_stops_no_member() {
+    simulate(|| {
+        let mut nodes = started(cluster::<3>(&[]));
+        write_aged(&nodes[0], 0);
+        let mut fourth = nodes[0].joiner("default-3", &[]);
+        run_alone(&mut fourth);
+        fourth.start();
+        assert_stray(&fourth);
+
+        let seeds = format!("--cluster.seeds={},{}", nodes[1].address(), fourth.address());
+        nodes[0].flags.retain(|flag| !flag.starts_with("--cluster.bootstrap-expect"));
+        nodes[0].flags.push(seeds);
+        nodes[0].restart();
+        wait_ready(&nodes);
+        assert_samples(&nodes[0], SERIES);
+    });
+}
+
 #[test]
 fn query_nodes_do_not_take_the_majority_with_them() {
     simulate(|| {
