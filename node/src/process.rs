@@ -13,9 +13,11 @@ use crate::run::Node;
 
 mod changes;
 mod files;
+mod ownership;
 mod running_queries;
 
 pub(crate) use files::OperatorFiles;
+pub(crate) use ownership::Owner;
 use running_queries::RunningQueries;
 
 /// Runs a node until it is told to stop: the whole of `granary node`.
@@ -33,6 +35,9 @@ pub async fn run_node_with(config: Config) -> Result<(), NodeError> {
     let files = Arc::new(OperatorFiles::open(&config).map_err(NodeError::Config)?);
     let env = files.env()?;
     let _lock = lock_directory(&config.tsdb.path)?;
+    if let Some(owner) = Owner::of_data_directory(&config.tsdb.path) {
+        tracing::warn!("{}", owner.warning(&config.tsdb.path));
+    }
     let queries = RunningQueries::recover(&config.tsdb.path);
     let interval = config.debug.reload_interval;
     let (reloader, reloads) = Reloads::channel();

@@ -7,7 +7,7 @@ use query::functions::rfc3339;
 use serde::Deserialize;
 use storage::block::BlockMeta;
 use storage::bucket::{Inspected, StoredBlock, inspect_block, list_blocks, verify_bucket};
-use storage::objstore::{Bucket, ObjstoreConfig};
+use storage::objstore::{Bucket, ObjstoreConfig, Provider};
 use tokio::runtime::Runtime;
 
 use super::admin::Question;
@@ -16,6 +16,7 @@ use super::progress::Bar;
 use super::restore::{TO_BE_DELETED, section};
 use super::settings::read_file;
 use super::{CliError, chosen};
+use crate::process::Owner;
 
 pub(super) mod check;
 pub(super) mod claim;
@@ -259,8 +260,24 @@ pub(super) fn bucket_config(arguments: &ArgMatches) -> Result<(ObjstoreConfig, S
     Ok((config.map_err(|error| CliError::Usage(format!("{origin}: {error}")))?, origin))
 }
 
-pub(super) fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
+/// Unlike `cluster recover`, these commands stay root, because only root may be able to read their
+/// input.
+pub(super) fn open_bucket_to_write(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
     let (config, origin) = bucket_config(arguments)?;
+    if let Provider::Filesystem { directory } = &config.provider
+        && let Some(owner) = Owner::unless_root(directory)
+    {
+        eprintln!("warning: {}", owner.warning(directory));
+    }
+    open(&config, &origin)
+}
+
+fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
+    let (config, origin) = bucket_config(arguments)?;
+    open(&config, &origin)
+}
+
+fn open(config: &ObjstoreConfig, origin: &str) -> Result<(Bucket, Runtime), CliError> {
     let bucket = config.open_existing();
     let bucket = bucket.map_err(|error| CliError::Usage(format!("{origin}: {error}")))?;
     Ok((bucket, super::runtime()?))

@@ -13,7 +13,7 @@ use journal::files::OsFiles;
 use proto::ClusterId;
 
 use super::CliError;
-use crate::process::lock_directory;
+use crate::process::{Owner, lock_directory};
 
 /// Makes the node of a data directory the only voter of a new cluster with the old agreed state.
 pub(super) fn recover(arguments: &ArgMatches) -> Result<String, CliError> {
@@ -22,6 +22,7 @@ pub(super) fn recover(arguments: &ArgMatches) -> Result<String, CliError> {
     if !path.join("cluster").is_dir() {
         return Err(CliError::Usage(format!("{} is no data directory of a node", path.display())));
     }
+    let path = become_owner(path).map_err(failed)?;
     let _lock = lock_directory(path).map_err(failed)?;
     let dir = path.join("cluster");
     let kv = SledStore::open(&dir.join("state")).map_err(failed)?;
@@ -46,6 +47,16 @@ pub(super) fn recover(arguments: &ArgMatches) -> Result<String, CliError> {
         "node {node} goes on as cluster {cluster}. Start it, then the other survivors: they find it \
          by\n--cluster.seeds. Then remove those that are gone: granary ring remove NODE...\n"
     ))
+}
+
+/// Under `sudo`, continues as the node's user, so that the node can read the new files. Returns the
+/// path to use from then on.
+fn become_owner(path: &Path) -> std::io::Result<&Path> {
+    let Some(owner) = Owner::of_data_directory(path) else { return Ok(path) };
+    // That user may have no access to the folders above, as on a disk that root has mounted.
+    std::env::set_current_dir(path)?;
+    owner.assume()?;
+    Ok(Path::new("."))
 }
 
 pub(super) fn is_confirmed() -> Result<bool, CliError> {

@@ -19,7 +19,7 @@ use storage::objstore::Bucket;
 use storage::{Chunk, StorageError, chunk};
 
 use super::admin::{ApiResponse, Question};
-use super::bucket::open_bucket;
+use super::bucket::open_bucket_to_write;
 use super::cluster::is_confirmed;
 use super::grid::printable;
 use super::import::Scratch;
@@ -204,7 +204,7 @@ impl Scope<'_> {
     }
 
     fn store(&self, markers: Markers, target: Target, now_ms: fn() -> i64) -> Result<(), CliError> {
-        let (bucket, runtime) = open_bucket(self.arguments)?;
+        let (bucket, runtime) = open_bucket_to_write(self.arguments)?;
         let parent = self.arguments.get_one::<PathBuf>("tmp-dir").cloned();
         let stored = runtime.block_on(async {
             let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms())?;

@@ -24,7 +24,7 @@ use storage::import::{ExportOptions, Importer, Progress, SORT_BYTES, Target, Tex
 use storage::objstore::Bucket;
 
 use super::admin::Question;
-use super::bucket::{config_argument, open_bucket, warn};
+use super::bucket::{config_argument, open_bucket_to_write, warn};
 use super::command::{asks_a_node, example};
 use super::correction::{self, Scope, unchanged};
 use super::grid::printable;
@@ -168,7 +168,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), CliError> {
-    let (bucket, runtime) = open_bucket(arguments)?;
+    let (bucket, runtime) = open_bucket_to_write(arguments)?;
     let mut sources = Vec::new();
     for (tenant, source) in sources::of(arguments, &runtime, now_ms())? {
         let mut rules = ask_node(arguments, &tenant)?;

@@ -76,6 +76,21 @@ fn answers(server: SocketAddr, matchers: &str, end_ms: i64) -> Result<Vec<Points
 }
 
 #[test]
+fn root_is_warned_that_a_node_of_another_user_could_not_delete_its_blocks() {
+    let folder = tempfile::tempdir().unwrap();
+    let bucket = folder.path().join("bucket");
+    std::fs::create_dir(&bucket).unwrap();
+    let file = folder.path().join("history.om");
+    std::fs::write(&file, open_metrics(now_ms() - 2 * DAY_MS)).unwrap();
+    let said = import(folder.path(), &file, &["--tenant=a"]).unwrap();
+    assert!(!said.contains("chown"), "{said}");
+    let is_root = std::os::unix::fs::chown(&bucket, Some(65532), Some(65533)).is_ok();
+    let said = import(folder.path(), &file, &["--tenant=b"]).unwrap();
+    let remedy = format!("chown -R 65532:65533 {}", bucket.display());
+    assert_eq!(said.contains(&remedy), is_root, "{said}");
+}
+
+#[test]
 fn imported_history_is_answered_merged_and_deleted() {
     let Some(promtool) = parts::program("promtool3") else { return };
     let Some(prometheus) = parts::program("prometheus3") else { return };

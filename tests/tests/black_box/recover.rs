@@ -1,6 +1,8 @@
 //! Three of five nodes are gone for good, with their disks. `granary cluster recover` brings the
 //! cluster back on the two survivors, with every sample that they had.
 
+use std::os::unix::fs::MetadataExt;
+use std::process::Command;
 use std::time::Duration;
 
 use tests::clock::wait_for;
@@ -39,6 +41,28 @@ fn change(node: &Node, arguments: &[&str]) {
 fn appended(node: &Node) -> Result<usize, String> {
     let count = node.status()?["head"]["samples_appended"].as_u64();
     Ok(count.expect("the status has the count") as usize)
+}
+
+#[test]
+fn under_sudo_the_new_files_belong_to_the_user_of_the_node() {
+    let mut cluster = ClusterPlan::of(1).start();
+    let node = &mut cluster.nodes[0];
+    node.kill();
+    let run = |program: &str, before: &[&str], after: &[&str]| {
+        let output = Command::new(program).args(before).arg(&node.data).args(after).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
+    };
+    // Without root this fails, and the command runs as the owner.
+    run("chown", &["-R", "65532:65532"], &[]);
+    let owner = node.data.metadata().unwrap().uid().to_string();
+    // Only root may enter the folder above.
+    run("sh", &["-c", r#"chmod 700 "$0/..""#], &[]);
+    recover(node);
+    assert_eq!(run("find", &[], &["!", "-uid", &owner]), "");
+    node.start();
+    node.wait_ready();
+    let was_root = owner == "65532";
+    assert_eq!(node.log_text().contains("chown -R 65532:65532"), was_root, "{}", node.log_text());
 }
 
 #[test]

@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use crate::backfill::wire::{Counts, Job, Plan, Replaced, hull};
 use crate::backfill::{Backfill, Report, Request, Surroundings, date};
 use crate::cli::admin::Question;
-use crate::cli::bucket::{bucket_config, config_argument, open_bucket};
+use crate::cli::bucket::{bucket_config, config_argument, open_bucket_to_write};
 use crate::cli::command::{asks_a_node, example};
 use crate::cli::correction::{self, Scope, unchanged};
 use crate::cli::grid::{Grid, printable};
@@ -113,7 +113,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         print(&table_of_jobs(&jobs))?;
         return scope.iter().try_for_each(Scope::describe).and(outcome(refusals.len()));
     }
-    let (bucket, runtime) = open_bucket(arguments)?;
+    let (bucket, runtime) = open_bucket_to_write(arguments)?;
     let parent = arguments.get_one::<PathBuf>("tmp-dir").cloned();
     let tenant_label = cluster.tenant_label;
     if let Some(id) = &cluster.cluster {

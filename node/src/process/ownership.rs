@@ -1,0 +1,46 @@
+//! Files that root writes, as under `sudo`, where a node runs as another user. That node can neither
+//! change nor delete them.
+
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+pub(crate) struct Owner {
+    user: u32,
+    group: u32,
+}
+
+impl Owner {
+    /// The owner of a folder, if this process is root and the owner is not.
+    pub(crate) fn unless_root(folder: &Path) -> Option<Owner> {
+        let metadata = folder.metadata().ok()?;
+        // SAFETY: the call has no arguments and cannot fail.
+        let is_root = unsafe { libc::geteuid() } == 0;
+        let owner = Owner { user: metadata.uid(), group: metadata.gid() };
+        (is_root && owner.user != 0).then_some(owner)
+    }
+
+    /// The same for a data directory, whose top may be a mount point of root.
+    pub(crate) fn of_data_directory(path: &Path) -> Option<Owner> {
+        Owner::unless_root(&path.join("cluster"))
+    }
+
+    pub(crate) fn warning(&self, folder: &Path) -> String {
+        let Owner { user, group } = self;
+        let folder = folder.display();
+        format!(
+            "this process runs as root, but {folder} belongs to the user {user}. A node of that \
+             user cannot change or delete the new files until you run: chown -R {user}:{group} \
+             {folder}"
+        )
+    }
+
+    /// Makes the whole process continue as this user.
+    pub(crate) fn assume(&self) -> io::Result<()> {
+        // SAFETY: the calls take no pointers.
+        match unsafe { libc::setgid(self.group) == 0 && libc::setuid(self.user) == 0 } {
+            true => Ok(()),
+            false => Err(io::Error::last_os_error()),
+        }
+    }
+}
