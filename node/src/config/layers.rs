@@ -56,17 +56,25 @@ pub struct Inputs<'a> {
     pub read: &'a dyn Fn(&Path) -> std::io::Result<String>,
 }
 
-/// Puts file, environment and flags on top of each other.
-pub(super) fn merge(inputs: &Inputs<'_>) -> Result<Layer, ConfigError> {
+/// Puts file, environment and flags on top of each other. Also returns a warning for each key of the
+/// file that gets another value: the flags may be out of sight, in a systemd unit.
+pub(super) fn merge(inputs: &Inputs<'_>) -> Result<(Layer, Vec<String>), ConfigError> {
     let mut given = environment(&inputs.environment)?;
     given.extend(inputs.flags.clone());
     let mut merged = match given.get("config.file").and_then(|given| given.values.first()) {
         Some(path) => file(PathBuf::from(path), inputs)?,
         None => Layer::new(),
     };
+    let warnings = settings().filter_map(|setting| {
+        let lower = merged.get(setting.name)?;
+        let upper = given.get(setting.name).filter(|upper| upper.values != lower.values)?;
+        let [lower, upper] = [lower, upper].map(|it| it.origin.spelling(setting));
+        Some(format!("{lower} has no effect, because {upper} overrides it"))
+    });
+    let warnings = warnings.collect();
     merged.extend(given);
     merged.retain(|name, given| !OFF_IF_EMPTY.contains(name) || given.values != [""]);
-    Ok(merged)
+    Ok((merged, warnings))
 }
 
 fn file(path: PathBuf, inputs: &Inputs<'_>) -> Result<Layer, ConfigError> {

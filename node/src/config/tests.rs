@@ -130,6 +130,23 @@ fn a_flag_wins_over_the_environment_and_that_over_the_file() {
 }
 
 #[test]
+fn a_key_of_the_file_that_gets_another_value_causes_a_warning() {
+    let given = Case {
+        flags: vec![("tsdb.path", "/var/lib/granary"), ("hashring", "h0")],
+        environment: vec![("GRANARY_NODE_ZONE", "env")],
+        file: Some("tsdb.path: /srv/data\nnode.zone: file\nhashring: h0\ntsdb.retention: 1d\n"),
+    };
+    let mut warnings = given.load_whole().expect("valid").all_warnings();
+    warnings.sort();
+    let expected = [
+        "granary.yml: node.zone (flag --node.zone) has no effect, because GRANARY_NODE_ZONE (flag \
+         --node.zone) overrides it",
+        "granary.yml: tsdb.path (flag --tsdb.path) has no effect, because --tsdb.path overrides it",
+    ];
+    assert_eq!(warnings, expected);
+}
+
+#[test]
 fn a_list_given_higher_up_replaces_the_lower_one() {
     let given = Case {
         flags: vec![SECRET, ("cluster.seeds", "a:1"), ("cluster.seeds", "b:2,c:3")],

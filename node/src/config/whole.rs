@@ -60,12 +60,15 @@ pub struct Config {
     pub(crate) rule_objects: RuleObjectsConfig,
     /// Whether the paths and the tenant header of Mimir work too.
     pub(crate) accepts_mimir: bool,
+    /// Warnings of keys in the file that a flag or a variable overrides.
+    overridden: Vec<String>,
 }
 
 impl Config {
     /// Reads and checks the settings that file, environment and flags give.
     pub fn load(inputs: &Inputs<'_>) -> Result<Config, ConfigError> {
-        let surroundings = Surroundings { given: &layers::merge(inputs)?, inputs };
+        let (given, overridden) = layers::merge(inputs)?;
+        let surroundings = Surroundings { given: &given, inputs };
         let mut config = Config {
             node: NodeConfig::unset(),
             thanos_labels: BTreeMap::new(),
@@ -89,6 +92,7 @@ impl Config {
             federates_rules: false,
             rule_objects: RuleObjectsConfig::default(),
             accepts_mimir: false,
+            overridden,
         };
         for setting in settings() {
             setting.resolve(&mut config, &surroundings)?;
@@ -120,6 +124,7 @@ impl Config {
     /// [`NodeConfig::warnings`], and those about the other settings.
     pub(crate) fn all_warnings(&self) -> Vec<String> {
         let mut warnings = self.warnings();
+        warnings.extend_from_slice(&self.overridden);
         // No default fits both, because Cortex adds the suffixes.
         if self.accepts_mimir && self.receive.otlp_file.as_os_str().is_empty() {
             warnings.push(
