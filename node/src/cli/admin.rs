@@ -18,6 +18,7 @@ use super::remote::{client_for, naming, url_of};
 use super::sessions;
 use crate::client::{cause_of, causes, post_form};
 use crate::config::LOGIN_VARIABLE;
+use crate::http::starting::NOT_READY;
 
 /// Longest wait for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -270,6 +271,10 @@ impl Question {
             Ok(Refusal { error, .. }) => {
                 CliError::Failed(format!("{node} refuses: {} (status {status})", printable(&error)))
             }
+            Err(_) if body.starts_with(NOT_READY.as_bytes()) => CliError::Failed(format!(
+                "{node} is starting, so try again: {}",
+                printable(String::from_utf8_lossy(body).trim())
+            )),
             Err(_) => CliError::Failed(format!(
                 "{node} answered with status {status} to {}; is --node the HTTP address \
                  (--http-address) of a granary node, with its route prefix if it has one? If so, \

@@ -10,6 +10,9 @@ use storage::head::ReplayProgress;
 use super::guard::Guard;
 use super::serving::HttpApp;
 
+/// The start of the response to all other requests.
+pub(crate) const NOT_READY: &str = "granary is not ready";
+
 /// The routes until the replay is done.
 pub fn app(guard: Arc<Guard>, progress: ReplayProgress) -> HttpApp {
     let progress = web::Data::new(progress);
@@ -39,5 +42,5 @@ async fn not_ready(progress: web::Data<ReplayProgress>) -> HttpResponse {
     HttpResponse::ServiceUnavailable()
         .force_close()
         .insert_header(("Retry-After", "1"))
-        .body(format!("granary is not ready: replaying its journal, {done} of {total} bytes\n"))
+        .body(format!("{NOT_READY}: replaying its journal, {done} of {total} bytes\n"))
 }

@@ -240,6 +240,15 @@ fn a_refusal_shows_the_message_of_the_node() {
 }
 
 #[test]
+fn a_node_that_is_starting_is_not_mistaken_for_another_program() {
+    let body = "granary is not ready: replaying its journal, 1 of 2 bytes\n";
+    let (node, server) = answers_once("503 Service Unavailable", body);
+    let error = fails(1, &["status", "--node", &node]);
+    assert!(error.contains("is starting") && error.ends_with(body), "{error}");
+    server.join().expect("answered");
+}
+
+#[test]
 fn the_page_of_settings_is_printed() {
     let docs = run(&["config", "docs"]);
     assert_eq!(docs.status, Some(0));
