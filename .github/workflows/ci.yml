@@ -46,6 +46,8 @@ jobs:
         run: |
           git config --global --add safe.directory "$GITHUB_WORKSPACE"
           rustup component add clippy rustfmt
+          # Otherwise .ci/common makes it a link, and the cache would keep only that.
+          mkdir target
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ strategy.job-index }}

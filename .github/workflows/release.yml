@@ -1,9 +1,10 @@
-# Publishes a tag such as v0.7.0. docs/dev/releasing.md has the steps.
+# Publishes a tag such as v0.7.0. A manual run only builds. docs/dev/releasing.md has the steps.
 name: Release
 
 on:
   push:
     tags: ['v*']
+  workflow_dispatch:
 
 permissions:
   contents: read
@@ -34,7 +35,8 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
-      - run: deploy/publish "$GITHUB_REF_NAME"
+      - if: github.event_name == 'push'
+        run: deploy/publish "$GITHUB_REF_NAME"
       - uses: mamba-org/setup-micromamba@v3
       - name: Install Python
         run: |
@@ -49,6 +51,7 @@ jobs:
           path: target/packages
 
   publish:
+    if: github.event_name == 'push'
     needs: [ci, build]
     runs-on: ubuntu-24.04
     timeout-minutes: 20
