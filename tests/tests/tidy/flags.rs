@@ -33,7 +33,8 @@ fn defined_flags(text: &str) -> Vec<String> {
 
 #[test]
 fn every_flag_that_is_named_exists() {
-    // Of clap, cargo, curl, sha256sum, perf, kubectl, helm, our scripts, Prometheus and Thanos.
+    // Of clap, cargo, curl, sha256sum, tar, perf, docker, kubectl, helm, our scripts, Prometheus and
+    // Thanos.
     let others = "help long version release workspace features bin test data-urlencode call-graph \
         rounds web.enable-remote-write-receiver web.listen-address wait data-dir \
         debug.max-compaction-level deduplication.func deduplication.replica-label delete-delay \
@@ -46,7 +47,8 @@ fn every_flag_that_is_named_exists() {
         selector.relabel-config store.sd-files scrapes timings ignored on out hold short light \
         scrape.timestamp-tolerance victoria-metrics-cluster before failovers \
         storage.tsdb.retention.time nodes nightly logs ignore-daemonsets for timeout \
-        ignore-not-found reuse-values image custom path check ignore-missing";
+        ignore-not-found reuse-values image custom path check ignore-missing strip-components \
+        no-overwrite-dir restart stop-timeout";
     let mut known: Vec<String> = others.split_whitespace().map(str::to_owned).collect();
     let sources = files(&[""]);
     for source in &sources {
