@@ -61,7 +61,7 @@ pub struct Config {
     /// Whether the paths and the tenant header of Mimir work too.
     pub(crate) accepts_mimir: bool,
     /// Warnings of keys in the file that a flag or a variable overrides.
-    overridden: Vec<String>,
+    pub(super) overridden: Vec<String>,
 }
 
 impl Config {
