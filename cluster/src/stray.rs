@@ -1,9 +1,9 @@
 //! A node that first starts without seeds bootstraps its own cluster. If it is later given the
-//! seeds of another one, it is a *stray*: clients would take it for a member, and get only its
-//! samples. So it takes no lease.
+//! seeds of another one, it is a *stray*: clients would assume that it is a member, and get only
+//! its samples. So it takes no lease.
 //!
 //! Only the first round of discovery counts, so a stray never stops a node that is serving. Of two
-//! strays that start together, at least one finds the other, because a node listens before it calls.
+//! strays that start together, at least one finds the other: a node listens before it calls.
 
 /// What the seeds have said since this process began.
 #[derive(Debug, PartialEq, Eq)]

@@ -22,7 +22,12 @@ pub(super) fn recover(arguments: &ArgMatches) -> Result<String, CliError> {
     if !path.join("cluster").is_dir() {
         return Err(CliError::Usage(format!("{} is no data directory of a node", path.display())));
     }
-    let path = become_owner(path).map_err(failed)?;
+    // Under `sudo`, the new files must belong to the node's user.
+    if let Some(owner) = Owner::of_data_directory(path)
+        && !owner.try_assume(path)
+    {
+        eprintln!("warning: {}", owner.warning(path));
+    }
     let _lock = lock_directory(path).map_err(failed)?;
     let dir = path.join("cluster");
     let kv = SledStore::open(&dir.join("state")).map_err(failed)?;
@@ -47,16 +52,6 @@ pub(super) fn recover(arguments: &ArgMatches) -> Result<String, CliError> {
         "node {node} goes on as cluster {cluster}. Start it, then the other survivors: they find it \
          by\n--cluster.seeds. Then remove those that are gone: granary ring remove NODE...\n"
     ))
-}
-
-/// Under `sudo`, continues as the node's user, so that the node can read the new files. Returns the
-/// path to use from then on.
-fn become_owner(path: &Path) -> std::io::Result<&Path> {
-    let Some(owner) = Owner::of_data_directory(path) else { return Ok(path) };
-    // That user may have no access to the folders above, as on a disk that root has mounted.
-    std::env::set_current_dir(path)?;
-    owner.assume()?;
-    Ok(Path::new("."))
 }
 
 pub(super) fn is_confirmed() -> Result<bool, CliError> {

@@ -56,8 +56,8 @@ pub struct Inputs<'a> {
     pub read: &'a dyn Fn(&Path) -> std::io::Result<String>,
 }
 
-/// Puts file, environment and flags on top of each other. Also returns a warning for each key of the
-/// file that gets another value: the flags may be out of sight, in a systemd unit.
+/// Puts file, environment and flags on top of each other. Also returns a warning for each key of
+/// the file that gets another value: the flags may be out of sight, in a systemd unit.
 pub(super) fn merge(inputs: &Inputs<'_>) -> Result<(Layer, Vec<String>), ConfigError> {
     let mut given = environment(&inputs.environment)?;
     given.extend(inputs.flags.clone());

@@ -1,7 +1,6 @@
-//! Files that root writes, as under `sudo`, where a node runs as another user. That node can neither
-//! change nor delete them.
+//! Files that root writes, as under `sudo`, where a node runs as another user. That node can
+//! neither change nor delete them.
 
-use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -35,12 +34,17 @@ impl Owner {
         )
     }
 
-    /// Makes the whole process continue as this user.
-    pub(crate) fn assume(&self) -> io::Result<()> {
+    /// Makes the whole process continue as this user, unless the user cannot reach the folder, as
+    /// on a disk that is mounted below `/root`.
+    pub(crate) fn try_assume(&self, folder: &Path) -> bool {
         // SAFETY: the calls take no pointers.
-        match unsafe { libc::setgid(self.group) == 0 && libc::setuid(self.user) == 0 } {
-            true => Ok(()),
-            false => Err(io::Error::last_os_error()),
+        let has_changed =
+            unsafe { libc::setegid(self.group) == 0 && libc::seteuid(self.user) == 0 };
+        let has_access = has_changed && std::path::absolute(folder).is_ok_and(|it| it.is_dir());
+        if !has_access {
+            // SAFETY: as above. The real user is still root, so this cannot fail.
+            unsafe { libc::seteuid(0) };
         }
+        has_access
     }
 }

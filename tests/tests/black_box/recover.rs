@@ -1,7 +1,6 @@
 //! Three of five nodes are gone for good, with their disks. `granary cluster recover` brings the
 //! cluster back on the two survivors, with every sample that they had.
 
-use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 use std::time::Duration;
 
@@ -43,26 +42,29 @@ fn appended(node: &Node) -> Result<usize, String> {
     Ok(count.expect("the status has the count") as usize)
 }
 
+/// Runs a script on a node's data directory, and returns its output.
+fn on_data(node: &Node, script: &str) -> String {
+    let output = Command::new("sh").args(["-c", script]).current_dir(&node.data).output();
+    String::from_utf8(output.expect("sh can be run").stdout).expect("it prints text")
+}
+
 #[test]
-fn under_sudo_the_new_files_belong_to_the_user_of_the_node() {
+fn under_sudo_the_new_files_belong_to_the_user_of_the_node_or_there_is_a_warning() {
     let mut cluster = ClusterPlan::of(1).start();
     let node = &mut cluster.nodes[0];
     node.kill();
-    let run = |program: &str, before: &[&str], after: &[&str]| {
-        let output = Command::new(program).args(before).arg(&node.data).args(after).output();
-        String::from_utf8(output.unwrap().stdout).unwrap()
-    };
-    // Without root this fails, and the command runs as the owner.
-    run("chown", &["-R", "65532:65532"], &[]);
-    let owner = node.data.metadata().unwrap().uid().to_string();
-    // Only root may enter the folder above.
-    run("sh", &["-c", r#"chmod 700 "$0/..""#], &[]);
-    recover(node);
-    assert_eq!(run("find", &[], &["!", "-uid", &owner]), "");
+    // Without root, chown fails and all runs as the owner.
+    let owner = on_data(node, "chown -R 65532:65533 .; chmod 755 ..; stat --printf %u .");
+    let is_root = owner == "65532";
+    let remedy = "chown -R 65532:65533";
+    assert!(!recover(node).contains(remedy));
+    assert_eq!(on_data(node, &format!("find . ! -uid {owner}")), "");
     node.start();
     node.wait_ready();
-    let was_root = owner == "65532";
-    assert_eq!(node.log_text().contains("chown -R 65532:65532"), was_root, "{}", node.log_text());
+    assert_eq!(node.log_text().contains(remedy), is_root, "{}", node.log_text());
+    node.kill();
+    on_data(node, "chmod 700 ..");
+    assert_eq!(recover(node).contains(remedy), is_root);
 }
 
 #[test]

@@ -33,8 +33,8 @@ fn defined_flags(text: &str) -> Vec<String> {
 
 #[test]
 fn every_flag_that_is_named_exists() {
-    // Of clap, cargo, curl, sha256sum, tar, perf, docker, kubectl, helm, our scripts, Prometheus and
-    // Thanos.
+    // Of clap, cargo, curl, sha256sum, tar, perf, docker, kubectl, helm, our scripts, Prometheus
+    // and Thanos.
     let others = "help long version release workspace features bin test data-urlencode call-graph \
         rounds web.enable-remote-write-receiver web.listen-address wait data-dir \
         debug.max-compaction-level deduplication.func deduplication.replica-label delete-delay \
