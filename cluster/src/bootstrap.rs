@@ -1,8 +1,8 @@
 //! How a node without a cluster gets into one: founding it with others, or joining.
 //!
-//! In each round the node asks all seeds for their cluster and joins the first that it finds. If
-//! there is none, one of the nodes that reach each other founds a cluster: the *candidate*, which
-//! has the lowest id. It draws a cluster id, persists it and asks all founders for a promise.
+//! In each round the node asks all seeds for their cluster and joins it, unless they name two.
+//! If there is none, one of the nodes that reach each other founds a cluster: the *candidate*,
+//! which has the lowest id. It draws a cluster id, persists it and asks all founders for a promise.
 //!
 //! - A node persists its promise, gives only one, and gives none if it belongs to a cluster. The
 //!   founders are more than half of the seeds, so that of two candidates at most one gets all
@@ -62,7 +62,19 @@ pub fn decide(view: &View<'_>) -> Step {
     match (&view.founding, &view.promise) {
         (Some(_), _) => member.map_or_else(|| as_candidate(view), |_| Step::Abandon),
         (None, Some(promise)) => as_promised(view, promise, member),
-        (None, None) => member.map_or_else(|| as_free(view), Step::Join),
+        (None, None) => member.map_or_else(|| as_free(view), |cluster| join(view, cluster)),
+    }
+}
+
+/// Joining one of two clusters would be a guess, and would let a stray serve.
+fn join(view: &View<'_>, cluster: ClusterId) -> Step {
+    let members = view.answers.iter().filter(|answer| answer.cluster.is_some());
+    match members.clone().all(|answer| answer.cluster == Some(cluster)) {
+        true => Step::Join(cluster),
+        false => Step::Wait(format!(
+            "the seeds {} do not belong to one cluster: stop those that this node should not join",
+            Vec::from_iter(members.map(|answer| answer.me.address.as_str())).join(", ")
+        )),
     }
 }
 

@@ -291,8 +291,8 @@ impl Membership {
     /// What the node waits for, or why it was refused; empty if all is well.
     pub fn message(&self) -> String {
         let notes = self.notes.lock();
-        let shown = if notes.message.is_empty() { &notes.refusal } else { &notes.message };
-        shown.clone()
+        let texts = [notes.message.as_str(), &notes.refusal];
+        Vec::from_iter(texts.into_iter().filter(|text| !text.is_empty())).join("; ")
     }
 
     /// Refuses all calls from now on.
@@ -310,10 +310,18 @@ impl Membership {
         self.notes.lock().sees = sees;
     }
 
+    /// Whether the cluster has no other member.
+    pub(crate) fn is_alone(&self) -> bool {
+        self.raft.state().members.len() <= 1
+    }
+
+    /// A node with other members is no stray: the address of an old seed may have been reused.
     fn may_be_stray(&self) -> bool {
-        let members = self.raft.state().members.len();
+        let is_alone = self.is_alone();
         let mut check = self.seed_check.lock();
-        check.record_members(members);
+        if !is_alone {
+            *check = SeedCheck::Passed;
+        }
         *check != SeedCheck::Passed
     }
 

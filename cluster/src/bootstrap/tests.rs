@@ -97,6 +97,16 @@ fn a_cluster_is_joined_flag_or_not() {
 }
 
 #[test]
+fn a_node_joins_neither_of_two_clusters() {
+    let mut others = [answer(2, &[]), answer(3, &[]), answer(4, &[])];
+    others[0].cluster = Some(ClusterId(9));
+    others[2].cluster = Some(ClusterId(9));
+    assert_eq!(decide(&view(1, &others)), Step::Join(ClusterId(9)));
+    others[2].cluster = Some(ClusterId(8));
+    assert!(matches!(decide(&view(1, &others)), Step::Wait(why) if why.contains("h:2, h:4")));
+}
+
+#[test]
 fn a_node_without_a_flag_waits_for_a_cluster() {
     let others = [answer(2, &[1, 3]), answer(3, &[1, 2])];
     let mut free = view(1, &others);

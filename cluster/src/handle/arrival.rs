@@ -9,9 +9,10 @@ impl Cluster {
         self.membership.reports.lock().is_unready = !is_ready;
     }
 
-    /// Says why this node takes no lease, if it is alone and its seeds belong to another cluster.
+    /// Says why this node takes no lease, if it is alone and a seed cannot be in its cluster.
     pub fn why_stray(&self) -> Option<String> {
-        self.membership.seed_check.lock().why_stray()
+        let why = self.membership.seed_check.lock().why_stray();
+        why.filter(|_| self.state().members.len() == 1)
     }
 
     /// Names a link with a live node that has not worked since this process began.

@@ -1,12 +1,13 @@
 //! Rounds of discovery: ask all seeds, decide, persist, act. They end when the node is registered,
-//! and begin again when it has had no lease for long: its cluster may have been recovered.
+//! and begin again when it has had no lease for long: its cluster may have been recovered. A node
+//! that is alone keeps asking its seeds, because it may be a stray.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::future::join_all;
 use proto::{ClusterId, NodeId};
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::bootstrap::{Step, View, decide};
 use crate::channels::distrust;
@@ -16,21 +17,27 @@ use crate::membership::Membership;
 use crate::options::SEEDS_MAX;
 use crate::peers::Method;
 use crate::seed::Seed;
-use crate::wire::{ANYONE, Discover, Discovered};
+use crate::stray::{Rival, RivalKind};
+use crate::wire::{ANYONE, Contact, Discover, Discovered};
+
+/// A registered node that is alone skips all rounds but one of so many.
+const ALONE_ROUNDS: u64 = 10;
 
 /// Runs until the node must start anew.
 ///
 /// # Errors
 /// The disk failed, or the cluster was recovered as another one.
 pub async fn run(membership: Arc<Membership>) -> Result<()> {
-    // Even a registered node needs one round, because its lease waits for the check of its seeds.
-    round(&membership).await?;
-    loop {
-        tokio::time::sleep(membership.options.timings.discover).await;
-        if membership.is_forgotten() || !membership.is_registered(&membership.raft.state()) {
+    let has_seeds = !membership.options.seeds.is_empty();
+    for number in 0.. {
+        let checks_seeds = has_seeds && number % ALONE_ROUNDS == 0 && membership.is_alone();
+        let is_registered = membership.is_registered(&membership.raft.state());
+        if checks_seeds || membership.is_forgotten() || !is_registered {
             round(&membership).await?;
         }
+        tokio::time::sleep(membership.options.timings.discover).await;
     }
+    Ok(())
 }
 
 async fn round(membership: &Membership) -> Result<()> {
@@ -118,15 +125,15 @@ async fn ask_seeds(membership: &Membership) -> (Vec<Discovered>, bool) {
     let (seeds, mut refusal) = resolve_seeds(membership).await;
     let calls = seeds.iter().map(|seed| ask(membership, seed, &hello));
     let mut found = BTreeMap::new();
-    let mut foreign_seed = None;
+    let mut rival = None;
     for (seed, answer) in seeds.iter().zip(join_all(calls).await) {
+        rival = rival.or_else(|| rival_of(seed, &answer, &membership.contact()));
         match answer {
             Ok(answer) => {
                 found.insert(answer.me.id, answer);
             }
-            Err(status) if status.code() == tonic::Code::FailedPrecondition => {
+            Err(status) if status.code() == Code::FailedPrecondition => {
                 refusal = format!("seed {seed} refused: {}", status.message());
-                foreign_seed = Some(seed.clone());
             }
             Err(status) => match distrust(&status) {
                 Some(why) => refusal = format!("no trust between this node and seed {seed}: {why}"),
@@ -135,11 +142,34 @@ async fn ask_seeds(membership: &Membership) -> (Vec<Discovered>, bool) {
         }
     }
     membership.note_refusal(refusal);
-    membership.seed_check.lock().record_round(foreign_seed);
+    // A node without a cluster is no stray. It waits in `decide`.
+    let rival = rival.filter(|_| membership.identity.cluster_id().is_some());
+    membership.seed_check.lock().record_round(rival);
     let is_seed = found.remove(&membership.node_id()).is_some();
     let answers: Vec<Discovered> = found.into_values().collect();
     learn(membership, &answers);
     (answers, is_seed)
+}
+
+fn rival_of(
+    seed: &str,
+    response: &std::result::Result<Discovered, Status>,
+    me: &Contact,
+) -> Option<Rival> {
+    let kind = match response {
+        // A node does not trust itself if its certificate has expired.
+        _ if seed == me.address => return None,
+        Ok(found) if found.me.id == me.id && found.me.address != me.address => {
+            RivalKind::CopiedDisk
+        }
+        Ok(_) => return None,
+        Err(status) if status.code() == Code::FailedPrecondition => RivalKind::OtherCluster,
+        Err(status) if distrust(status).is_some() => RivalKind::OtherSecret,
+        // One of the two has an earlier incarnation than the other knows.
+        Err(status) if status.code() == Code::PermissionDenied => RivalKind::CopiedDisk,
+        Err(_) => return None,
+    };
+    Some(Rival { seed: seed.to_owned(), kind })
 }
 
 /// The addresses of all seeds now, and a text on a seed that has none; empty if all have some.
@@ -198,4 +228,28 @@ async fn ask_promises(membership: &Membership) -> Result<()> {
     identity.finish_founding()?;
     membership.note(&format!("founded cluster {}", founding.cluster));
     membership.finish_initialising().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_seed_is_a_rival_unless_it_is_down_or_the_node_itself() {
+        let incarnation = proto::Incarnation(1);
+        let me = Contact { id: NodeId(1), address: "h:1".to_owned(), incarnation };
+        let distrusted = std::io::Error::from(std::io::ErrorKind::PermissionDenied);
+        let table = [
+            (Status::unavailable("connection refused"), None),
+            (Status::deadline_exceeded(""), None),
+            (Status::failed_precondition(""), Some(RivalKind::OtherCluster)),
+            (Status::permission_denied(""), Some(RivalKind::CopiedDisk)),
+            (Status::from_error(Box::new(distrusted)), Some(RivalKind::OtherSecret)),
+        ];
+        for (status, expected) in table {
+            let response = Err(status);
+            assert_eq!(rival_of("h:2", &response, &me).map(|rival| rival.kind), expected);
+            assert_eq!(rival_of("h:1", &response, &me), None);
+        }
+    }
 }

@@ -124,6 +124,9 @@ fn without_lease(cluster: &Cluster, state: &ClusterState) -> String {
         }
         false => "",
     };
+    if status.cluster_id.is_none() && !status.message.is_empty() {
+        return format!("no lease from a leader yet (discovering): {}", status.message);
+    }
     format!("no lease from a leader yet ({}){links}{hint}", status.phase.as_str())
 }
 

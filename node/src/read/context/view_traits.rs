@@ -158,4 +158,8 @@ pub trait Views: Send + Sync {
     fn has_caught_up(&self) -> bool {
         true
     }
+    /// Why this node does not belong to the cluster of its seeds.
+    fn why_stray(&self) -> Option<String> {
+        None
+    }
 }

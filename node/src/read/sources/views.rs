@@ -158,6 +158,10 @@ impl Views for ClusterViews {
     fn has_caught_up(&self) -> bool {
         self.0.lease().until().is_some()
     }
+
+    fn why_stray(&self) -> Option<String> {
+        self.0.why_stray()
+    }
 }
 
 /// The tenants that the matchers select; `None` unless a matcher lists them by name.

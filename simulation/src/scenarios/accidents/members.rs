@@ -78,42 +78,74 @@ fn assert_stray(node: &Node) {
     assert!(node.is_ready().is_err());
     let written = node.write(TENANT, &[(labels(&[("__name__", "m")]), vec![(now_ms(), 1.0)])]);
     assert!(written.as_ref().is_err_and(|why| why.contains(cause)), "{written:?}");
-    assert!(samples(node).is_err(), "its response must not pass for the cluster's");
+    let read = samples(node);
+    assert!(read.as_ref().is_err_and(|why| why.contains(cause)), "{read:?}");
 }
 
 #[test]
-fn of_nodes_that_have_each_run_alone_only_the_first_serves_and_the_others_can_join_it() {
+fn nodes_that_have_each_run_alone_refuse_to_serve_until_the_others_join_one() {
     simulate(|| {
         let mut nodes = cluster::<3>(&[]);
         nodes.iter_mut().for_each(run_alone);
-        let [first, others @ ..] = &mut nodes;
-        first.start();
-        first.wait_ready();
-        write_aged(first, 0);
-        others.iter_mut().for_each(Node::start);
-        others.iter().for_each(assert_stray);
-        assert_samples(first, SERIES);
+        nodes[0].start();
+        nodes[0].wait_ready();
+        write_aged(&nodes[0], 0);
+        nodes[1..].iter_mut().for_each(Node::start);
+        nodes.iter().for_each(assert_stray);
 
-        // Now the first one finds strays too, and serves again when they have joined.
-        first.restart();
-        assert_stray(first);
-        others.iter_mut().for_each(Node::kill);
-        others.iter_mut().for_each(|node| node.start_on(&Default::default()));
+        nodes[1..].iter_mut().for_each(Node::kill);
+        nodes[1..].iter_mut().for_each(|node| node.start_on(&Default::default()));
         wait_ready(&nodes);
         nodes.iter().for_each(|node| assert_samples(node, SERIES));
     });
 }
 
 #[test]
-fn of_nodes_that_have_each_run_alone_and_start_together_at_most_one_serves() {
+fn an_empty_node_joins_no_stray_and_waits_until_one_cluster_is_left() {
     simulate(|| {
         let mut nodes = cluster::<3>(&[]);
-        nodes.iter_mut().for_each(run_alone);
+        let [first, second, empty] = &mut nodes;
+        run_alone(first);
+        run_alone(second);
+        first.start();
+        first.wait_ready();
+        write_aged(first, 0);
+        second.start();
+        empty.start();
+        empty.wait_unready("do not belong to one cluster");
+        assert_stray(second);
+        second.restart_on_new_disk();
+        wait_ready(&nodes);
+        nodes.iter().for_each(|node| assert_samples(node, SERIES));
+    });
+}
+
+#[test]
+fn clones_of_a_node_that_has_run_alone_do_not_serve() {
+    simulate(|| {
+        let mut nodes = cluster::<3>(&[]);
+        run_alone(&mut nodes[0]);
+        let disk = nodes[0].snapshot();
+        nodes.iter_mut().for_each(|node| node.start_on(&disk));
+        nodes.iter().for_each(assert_stray);
+    });
+}
+
+#[test]
+fn a_stray_that_starts_while_its_seeds_are_down_serves_only_while_they_are() {
+    simulate(|| {
+        let mut nodes = started(cluster::<3>(&[]));
+        let mut fourth = nodes[0].joiner("default-3", &[]);
+        fourth.bucket = None;
+        run_alone(&mut fourth);
+        nodes.iter_mut().for_each(Node::kill);
+        fourth.start();
+        fourth.wait_ready();
         nodes.iter_mut().for_each(Node::start);
-        pause(30_000);
-        let strays = Vec::from_iter(nodes.iter().filter(|node| node.is_ready().is_err()));
-        assert!(strays.len() >= 2);
-        strays.into_iter().for_each(assert_stray);
+        assert_stray(&fourth);
+        wait_ready(&nodes);
+        nodes.iter_mut().for_each(Node::kill);
+        fourth.wait_ready();
     });
 }
 

@@ -158,6 +158,9 @@ impl<'c> ReplicaSet<'c> {
 
     /// Fails if the cluster state may be outdated. A warning cannot excuse showing deleted samples.
     fn check_state(&self) -> Result<(), ReadError> {
+        if let Some(why) = self.sources.views.why_stray() {
+            return Err(ReadError::Unavailable(why));
+        }
         let why = match self.sources.views.has_caught_up() {
             true => self.sources.bucket.as_ref().and_then(|bucket| bucket.why_no_queries()),
             false => Some(
