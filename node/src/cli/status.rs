@@ -68,7 +68,8 @@ struct Node {
 
 #[derive(Deserialize)]
 struct Cluster {
-    id: Id,
+    /// None until the node has joined.
+    id: Option<Id>,
     leader: Option<Id>,
     term: u64,
     applied: Option<u64>,
@@ -173,7 +174,7 @@ fn facts(status: &Status) -> String {
         ("node", format!("{} ({}), granary {}", node.name, node.id.as_str(), node.version)),
         ("state", state),
         ("hashring", node.hashring.clone()),
-        ("cluster", cluster.id.as_str().to_owned()),
+        ("cluster", cluster.id.as_ref().map_or("none yet", Id::as_str).to_owned()),
         ("leader", format!("{leader}, term {}, applied {applied}", cluster.term)),
         ("lease", lease.to_owned()),
         ("cluster time", time),

@@ -21,7 +21,8 @@ impl Owner {
 
     /// The same for a data directory, whose top may be a mount point of root.
     pub(crate) fn of_data_directory(path: &Path) -> Option<Owner> {
-        Owner::unless_root(&path.join("cluster"))
+        let created = path.join("cluster");
+        Owner::unless_root(if created.exists() { &created } else { path })
     }
 
     pub(crate) fn warning(&self, folder: &Path) -> String {

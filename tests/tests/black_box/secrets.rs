@@ -44,6 +44,27 @@ fn strangers_get_no_answer() {
     cluster.nodes[0].wait_log("is not trusted", LOG_LIMIT);
     let status = cluster.nodes[0].status().expect("a status");
     assert_eq!(status["cluster"]["members"].as_array().map(Vec::len), Some(3), "{status}");
+    wait_status(&stranger, "no trust");
+
+    // Once it has run alone, it has a cluster of its own.
+    stranger.kill();
+    stranger.flags.retain(|flag| !flag.starts_with("--objstore"));
+    let flags = std::mem::take(&mut stranger.flags);
+    stranger.start();
+    stranger.wait_ready();
+    stranger.kill();
+    stranger.flags = flags;
+    stranger.start();
+    wait_status(&stranger, "has another cluster secret");
+}
+
+/// Waits until `granary status` says why the node is not ready.
+fn wait_status(node: &Node, reason: &str) {
+    wait_for(reason, LOG_LIMIT, || {
+        let output = node.ask(&["status"]);
+        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        (said.contains("not ready") && said.contains(reason)).then_some(()).ok_or(said)
+    });
 }
 
 /// Waits until all members report the same hash of their secrets, other than `before`.
