@@ -1,6 +1,5 @@
 # Settings of the node: its flags without the dashes. `granary config docs` explains them.
-# As it is, this file runs a single node that listens on loopback. The systemd unit sets tsdb.path
-# and http.config with flags, which take precedence over this file.
+# As it is, this file runs a single node that listens on loopback.
 #
 # For a cluster, set these before the first start, name users in web.yml, and give all nodes the
 # same /etc/granary/secret:

@@ -1,3 +1,6 @@
 # Users of both HTTP ports. A node that other machines can reach does not start without them.
-users:
+#
+# users:
 # - {username: ops, password: BCRYPT_HASH, tenants: ["*"], permissions: [read, write, admin]}
+
+users: []
