@@ -55,8 +55,9 @@ impl Pipeline {
     fn stages(&self, selections: &[Selection], samples: SampleUse) -> impl Stage {
         // Reads enough nodes, and the bucket.
         // Notices: `Incomplete`, `NotRestored`, `BlocksCutOff`.
-        let start_ms = selections.iter().map(|it| it.start_ms).min();
-        self.stages_around(FromReplicas { margin_until_ms: start_ms.unwrap_or(i64::MIN) }, samples)
+        let start_ms = selections.iter().map(|it| it.start_ms).min().unwrap_or(i64::MIN);
+        let end_ms = selections.iter().map(|it| it.end_ms).max().unwrap_or(i64::MAX);
+        self.stages_around(FromReplicas { window: TimeRange { start_ms, end_ms } }, samples)
     }
 
     /// A stage must not choose samples by a clock or a file, nor by anything in the cluster state

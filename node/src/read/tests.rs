@@ -8,6 +8,7 @@ use journal::Blocking;
 use parking_lot::Mutex;
 use prost::Message;
 use proto::rpc::{LabelMatcher, LabelsRequest, MetadataRequest, SelectRequest, TenantsRequest};
+use query::Dictionary;
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
 
@@ -18,6 +19,7 @@ use super::fakes::{self, FakeReplica};
 use super::fetch::replicas::FromReplicas;
 use super::fetch::replicas::asking::DOWN_NODE_DEADLINE;
 use super::fetch::{SeriesResult, Stage};
+use super::select::SampleUse;
 use super::sources::wire::pack;
 use super::{Fanout, server};
 
@@ -31,7 +33,7 @@ fn times(start_ms: i64, end_ms: i64) -> TimeRange {
 /// Reads all series through the innermost stage alone.
 async fn fetch(fanout: &Fanout, times: TimeRange) -> SeriesResult {
     let context = fanout.pipeline().context;
-    FromReplicas { margin_until_ms: i64::MIN }
+    FromReplicas { window: TimeRange::ALWAYS }
         .series(&context, &context.selection(&[], times))
         .await
 }
@@ -201,6 +203,8 @@ struct FakeBucket {
     is_stale: bool,
     /// Whether a new list comes after the first request.
     changes: bool,
+    /// The times of a damaged block.
+    damaged: Option<TimeRange>,
     shares: Mutex<Vec<BucketShare>>,
 }
 
@@ -215,10 +219,7 @@ impl FakeBucket {
         let blocks: Vec<String> = blocks.iter().map(Ulid::to_string).collect();
         self.asked.lock().push(format!("{what} {}", blocks.join(" ")));
         self.shares.lock().push(share);
-        let lacks = self.is_stale && selection.start_ms < share.until_ms;
-        let completeness =
-            if lacks { Completeness::partial("stale") } else { Completeness::complete() };
-        (Vec::new(), completeness)
+        (Vec::new(), self.completeness(selection, share))
     }
 }
 
@@ -226,6 +227,17 @@ impl FakeBucket {
 impl BucketReader for FakeBucket {
     fn version(&self) -> u64 {
         u64::from(self.changes && !self.asked.lock().is_empty())
+    }
+
+    fn completeness(&self, selection: &Selection, share: BucketShare) -> Completeness {
+        let Selection { start_ms, end_ms, .. } = *selection;
+        let is_damaged = self.damaged.is_some_and(|block| {
+            (share.from_ms..share.until_ms).contains(&block.start_ms)
+                && block.start_ms <= end_ms
+                && block.end_ms >= start_ms
+        });
+        let lacks = is_damaged || (self.is_stale && start_ms < share.until_ms);
+        if lacks { Completeness::partial("stale or damaged") } else { Completeness::complete() }
     }
 
     async fn select(
@@ -330,6 +342,35 @@ async fn the_bucket_matters_only_for_times_that_nodes_deleted() {
             let warnings = answer.notices;
             assert_eq!(warnings.is_empty(), is_complete, "{since_ms:?} {start_ms}: {warnings:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn a_damaged_block_in_a_margin_leaves_a_response_complete() {
+    let window = times(1_000_000, 2_000_000);
+    // The times of the block, whether the response is complete, and the reads of the bucket.
+    let table = [
+        (times(0, 9), true, 1),
+        (times(0, 999_999), true, 2),
+        (times(0, 1_000_000), false, 1),
+        (times(2_000_000, 3_000_000), false, 1),
+        (times(2_000_001, 3_000_000), true, 2),
+    ];
+    for (block, is_complete, reads) in table {
+        let kept_since_ms = 9_000_000;
+        let replica = FakeReplica { kept_since_ms, ..FakeReplica::default() };
+        let bucket = Arc::new(FakeBucket { damaged: Some(block), ..FakeBucket::default() });
+        let mut sources = fakes::sources(1, 1, vec![(1, replica)]);
+        sources.bucket = Some(bucket.clone());
+        sources.bucket_until_ms.store(kept_since_ms, std::sync::atomic::Ordering::Relaxed);
+        let replica_labels = vec!["replica".to_owned()];
+        let pipeline = Fanout { replica_labels, ..fakes::fanout(sources, 1 << 20) }.pipeline();
+        let selections = [pipeline.context.selection(&[], window)];
+        let (rules, names) = (&pipeline.context.request.labels, Dictionary::new());
+        let read = pipeline.series(&selections, rules, SampleUse::WholeSeries, &names).await;
+        let missing = read.unwrap().missing;
+        assert_eq!(missing.is_empty(), is_complete, "{block:?}: {missing:?}");
+        assert_eq!(bucket.asked.lock().len(), reads, "{block:?}");
     }
 }
 

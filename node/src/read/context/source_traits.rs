@@ -84,6 +84,15 @@ impl TimeRange {
         let Selection { start_ms, end_ms, exemplars, .. } = *selection;
         if exemplars { TimeRange::TIMELESS } else { TimeRange { start_ms, end_ms } }
     }
+
+    /// The part of these times that is in the window, or else the one that is nearest to it.
+    pub(crate) fn clamped_to(self, window: TimeRange) -> TimeRange {
+        if self.start_ms > self.end_ms {
+            return self;
+        }
+        let clamp = |ms: i64| ms.clamp(self.start_ms, self.end_ms);
+        TimeRange { start_ms: clamp(window.start_ms), end_ms: clamp(window.end_ms) }
+    }
 }
 
 /// Whether a replica's response counts towards a complete result.

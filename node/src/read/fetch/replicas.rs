@@ -37,14 +37,15 @@ use crate::read::sources::server::names_or_values;
 use asking::{BucketQuestion, ReplicaSet};
 
 pub(crate) struct FromReplicas {
-    /// Earlier samples only help to choose a server of a pair. A result is complete without them.
-    pub margin_until_ms: i64,
+    /// Samples outside of it only help to choose a server of a pair. A result is complete without
+    /// them.
+    pub window: TimeRange,
 }
 
 #[async_trait]
 impl Stage for FromReplicas {
     async fn series(&self, context: &ReadContext, selection: &Selection) -> SeriesResult {
-        let set = ReplicaSet { margin_until_ms: self.margin_until_ms, ..ReplicaSet::of(context) };
+        let set = ReplicaSet { window: self.window, ..ReplicaSet::of(context) };
         let selection = set.without_mixed_sources(selection);
         let Fetched { parts, mut notices } = set.series(&selection).await?;
         let mut parts = Vec::from_iter(parts.into_iter().flatten());
@@ -93,25 +94,7 @@ impl<'c> ReplicaSet<'c> {
         let read = read.map(|sent| sent.unwrap_or(Ok(BTreeSet::new()))).shared();
         let bucket = self.sources.bucket.as_ref().filter(|_| !selection.exemplars);
         let bucket = bucket.map(|bucket| BucketQuestion {
-            ask: Box::new(move |share| {
-                let read = read.clone();
-                let wide = self.select_stored(bucket, selection, share, read.clone());
-                let start_ms = self.margin_until_ms.min(selection.end_ms);
-                if start_ms <= selection.start_ms || start_ms < share.until_ms {
-                    return wide;
-                }
-                // The nodes have all but the margin, so a bucket that is down may not matter.
-                Box::pin(async move {
-                    match wide.await {
-                        Ok((_, Completeness { complete: false, .. }))
-                        | Err(ReadError::Unavailable(_)) => {
-                            let narrow = Selection { start_ms, ..selection.clone() };
-                            self.select_stored(bucket, &narrow, share, read).await
-                        }
-                        reply => reply,
-                    }
-                })
-            }),
+            ask: Box::new(move |share| self.select_window(bucket, selection, share, read.clone())),
         });
         let asked = self.ask(
             TimeRange::of_samples(selection),
@@ -154,6 +137,41 @@ impl<'c> ReplicaSet<'c> {
             self.sources.remote.select(node, &selection, self.slot).await?;
         self.slot.count_read(Some(node), began, &series);
         Ok((series, completeness))
+    }
+
+    /// Like [`Self::select_stored`], but does without the margins if only they cannot be read.
+    fn select_window<'a>(
+        &'a self,
+        bucket: &'a Arc<dyn BucketReader>,
+        selection: &'a Selection,
+        share: BucketShare,
+        read: impl Future<Output = Result<BTreeSet<Ulid>, ReadError>> + Clone + Send + 'static,
+    ) -> BoxFuture<'a, Result<(Vec<PackedSeries>, Completeness), ReadError>> {
+        let wide = self.select_stored(bucket, selection, share, read.clone());
+        let times = TimeRange::of_samples(selection);
+        let window = times.clamped_to(self.window);
+        if window == times {
+            return wide;
+        }
+        Box::pin(async move {
+            let reply = wide.await;
+            let TimeRange { start_ms, end_ms } = window;
+            let narrow = || Selection { start_ms, end_ms, ..selection.clone() };
+            // A second read costs time and memory, so it needs a chance to succeed.
+            let is_on_nodes = start_ms >= share.until_ms;
+            let may_help = match &reply {
+                Ok((_, Completeness { complete: false, .. })) => {
+                    is_on_nodes || bucket.completeness(&narrow(), share).complete
+                }
+                Err(ReadError::Unavailable(_)) => is_on_nodes,
+                _ => false,
+            };
+            if !may_help {
+                return reply;
+            }
+            drop(reply);
+            self.select_stored(bucket, &narrow(), share, read).await
+        })
     }
 
     /// The series of a share of the bucket's blocks, without the blocks that this node has on its

@@ -40,7 +40,7 @@ pub(super) struct ReplicaSet<'c> {
     pub sources: &'c Sources,
     pub slot: &'c Arc<QuerySlot>,
     /// See [`super::FromReplicas`].
-    pub margin_until_ms: i64,
+    pub window: TimeRange,
 }
 
 type SourceReply<T> = Result<(T, Completeness), ReadError>;
@@ -60,7 +60,7 @@ enum SourceId {
 impl<'c> ReplicaSet<'c> {
     pub(super) fn of(context: &'c ReadContext) -> ReplicaSet<'c> {
         let ReadContext { sources, slot, .. } = context;
-        ReplicaSet { context, sources, slot, margin_until_ms: i64::MIN }
+        ReplicaSet { context, sources, slot, window: TimeRange::ALWAYS }
     }
 
     /// Queries enough of the replicas that may hold these tenants and times, and the bucket. It
@@ -144,7 +144,7 @@ impl<'c> ReplicaSet<'c> {
                 replies.push(self.stored(&bucket, all).await);
             }
         }
-        let times = TimeRange { start_ms: times.start_ms.max(self.margin_until_ms), ..times };
+        let times = times.clamped_to(self.window);
         if self.sources.bucket.is_none()
             && self.sources.views.has_bucket()
             && (times.start_ms < needed_ms || self.sources.views.has_imports(times))
