@@ -133,6 +133,29 @@ async fn compaction_refuses_a_purge_whose_lease_ended_while_it_waited() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn retention_warns_only_if_a_fault_keeps_old_blocks() {
+    let log = tempfile::NamedTempFile::new().unwrap();
+    let logger = tracing_subscriber::fmt().with_writer(Arc::new(log.reopen().unwrap())).finish();
+    let _logging = tracing::subscriber::set_default(logger);
+    let rig = Rig::new().await;
+    assert!(rig.write("a", "up").await);
+    rig.cut().await;
+    let old = rig.services.blocks.local().list();
+    let warns_of = async |blocks| {
+        assert!(rig.shipping().removable(blocks, &rig.services.metrics).await.is_empty());
+        std::fs::read_to_string(log.path()).unwrap().contains("stay on this node")
+    };
+    assert!(!warns_of(&old).await, "the first list is still to come");
+
+    let _actor = upload::start(&rig.services).await.unwrap();
+    settle().await;
+    rig.services.cluster.shutdown().await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    assert!(!warns_of(&[]).await);
+    assert!(warns_of(&old).await);
+}
+
+#[tokio::test(start_paused = true)]
 async fn upload_ships_and_lists_when_it_is_told_to() {
     let rig = Rig::new().await;
     let _actor = upload::start(&rig.services).await.unwrap();

@@ -400,7 +400,9 @@ impl Shipping {
     /// longer than [`kept_min`].
     pub async fn removable(&self, old: &[Arc<BlockMeta>], metrics: &Metrics) -> Vec<LocalBlock> {
         if let Err(refusal) = self.listings.custody().check::<Expire>() {
-            tracing::warn!("blocks past their retention stay on this node: {refusal}");
+            if !old.is_empty() && !self.listings.awaits_first_list() {
+                tracing::warn!("blocks past their retention stay on this node: {refusal}");
+            }
             return Vec::new();
         }
         let mut blocks = Vec::new();

@@ -121,6 +121,11 @@ impl Listings {
         self.known.borrow().at.is_some()
     }
 
+    /// Whether this node has no list yet, and no attempt has failed, as after every start.
+    pub(in crate::blocks) fn awaits_first_list(&self) -> bool {
+        !self.has_list() && self.known.borrow().error.is_none()
+    }
+
     /// Waits for a list that shows all blocks that the cluster relies on.
     pub(in crate::blocks) async fn wait_current(&self) {
         let mut known = self.known.subscribe();
