@@ -386,14 +386,17 @@ impl<'s> Ranking<'s> {
     }
 
     /// Whether its server has scraped without a series, as after a restart, and another one has
-    /// marked it in a good scrape. Either alone may be a scrape that is arriving, or a failure.
+    /// marked it in a good scrape. Either alone may be a scrape that is arriving, or a failure. And
+    /// until a new series has arrived, the old one must stand in for it.
     fn is_dropped(&self, own: &Seen<'_>, seen: &[Seen<'_>]) -> bool {
         let mut markers = seen.iter().filter(|it| it.is_current && !it.has_value());
         let due_ms = own.last_ms().saturating_add(self.interval_ms / 2);
+        let mut later = self.ranked(own).since(due_ms.saturating_add(1)).iter();
         markers.any(|it| {
             it.last_ms() > own.last_ms()
                 && self.ranked(it).scraped_between(it.last_ms() - 1, it.last_ms())
-        }) && self.ranked(own).scraped_between(due_ms, self.step.now_ms)
+        }) && later
+            .any(|it| it.begins_series(self.interval_ms) || self.is_partial && !it.has_failed())
     }
 
     /// Whether two servers scrape different series.

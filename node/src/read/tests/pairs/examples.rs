@@ -72,6 +72,15 @@ fn a_step_shows_the_series_of_the_first_steady_server() {
 }
 
 #[test]
+fn a_series_stays_until_the_part_of_a_scrape_with_its_successor_has_arrived() {
+    // The last scrape of `a` lacks only its stale marker, or the new series too.
+    for (arrived, expected) in [("~2x", "1x 1x 1x 1x 2x"), ("~x", "1x 1x 1x 1x 1x")] {
+        let node = pair(&format!("1x 1x 1x {arrived}"), "1x 1x 2x");
+        assert_eq!(shown(&node, 5), expected, "{arrived}");
+    }
+}
+
+#[test]
 fn a_version_that_returns_waits_for_the_leader_although_that_has_lost_its_stale_marker() {
     let node = pair("1 1 - 2 2 2 1 1", "1 1 2 2 2 1 1 1");
     assert_eq!(shown(&node, 12), "1 1 1 1 2 2 2 2 2 2 1 1");
