@@ -32,6 +32,7 @@ mod ingest;
 pub mod journal;
 pub mod membership;
 mod merge;
+mod orphans;
 mod periodic;
 mod placement;
 mod purge;

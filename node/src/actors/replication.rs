@@ -9,6 +9,7 @@ use cluster::state::NodeSettings;
 use super::Services;
 use super::flush::FlushActor;
 use super::membership::{self, MembershipActor};
+use super::orphans::OrphansActor;
 use super::placement::PlacementActor;
 use super::recounting::RecountingActor;
 use super::routes::RoutesActor;
@@ -72,6 +73,8 @@ impl Replication {
             let worker = PlacementActor { services: services.clone(), quota, replica };
             supervisor.repeat("placement", worker).await?;
             supervisor.repeat("standbys", StandbysActor(ingester.clone())).await?;
+            let worker = OrphansActor { services: services.clone(), ingester: ingester.clone() };
+            supervisor.repeat("orphans", worker).await?;
             let worker = RecountingActor { services: services.clone(), ingester, owned };
             supervisor.repeat("recounting", worker).await?;
         }

@@ -7,7 +7,7 @@
 //!
 //! `plan` decides. `filter` takes the samples of one server out of a body, `receiving` deals with
 //! them before the response, and `keeping`, `checking` and `endings` afterwards. All store them
-//! through `releasing`.
+//! through `releasing`. After a switch, `sweeping` ends the series that `orphans` picks.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
@@ -25,9 +25,11 @@ mod checking;
 mod endings;
 mod filter;
 mod keeping;
+mod orphans;
 mod plan;
 mod receiving;
 mod releasing;
+mod sweeping;
 
 pub(super) use filter::{PairFilter, Received};
 

@@ -76,6 +76,9 @@ impl Run {
         let (fault, shortest, longest) = self.random.weighted(choices);
         let length_ms = self.random.between(shortest * 1000, longest * 1000);
         *self.counts.entry(fault).or_default() += 1;
+        if fault == Fault::KillElected {
+            self.await_brief_version()?;
+        }
         let from_ms = self.fleet.elapsed_ms();
         let switches = self.history.borrow().switches();
         self.trace.event(format!("{fault:?} for {length_ms} ms"));
@@ -175,6 +178,17 @@ impl Run {
 
     fn set_election(&self, is_on: bool) -> Result<()> {
         self.limits.replace(self.knobs.limits(is_on)).map_err(SimulationError::Stuck)
+    }
+
+    /// Waits until the elected server has a series that the others may never see.
+    fn await_brief_version(&mut self) -> Result<()> {
+        let until_ms = self.fleet.elapsed_ms() + 8 * SCRAPE_MS;
+        while self.fleet.elapsed_ms() < until_ms
+            && self.elected()?.has_sent_brief_version() == Some(false)
+        {
+            self.fleet.step()?;
+        }
+        Ok(())
     }
 
     /// Waits until the last term is closed, but no longer than `wait_ms_max`.

@@ -114,6 +114,26 @@ impl Judge<'_> {
             })
     }
 
+    /// Whether a stale marker was stored at a switch, right before a scrape that lacks the series.
+    /// One with a single value does not wait for the rest of that scrape.
+    fn is_marker_of_orphan(&self, series: &Labels, time_ms: i64) -> bool {
+        let Some(stored) = self.stored.samples.get(series) else { return false };
+        let mut scrape = self.history.samples.iter().filter(|it| {
+            it.time_ms == time_ms + 1 && it.series.get("instance") == series.get("instance")
+        });
+        let mut switches = self.history.terms_of(series).iter().skip(1);
+        stored.get(&time_ms) == Some(&STALE_NAN_BITS)
+            && switches.any(|term| time_ms < term.began_ms + KEPT_MS)
+            && scrape.clone().next().is_some()
+            && (stored.range(..time_ms).count() == 1
+                || scrape.all(|it| it.series != *series || it.bits == STALE_NAN_BITS))
+    }
+
+    /// Whether a node has chosen the time of a stale marker by another scrape of the target.
+    fn is_marker_before_scrape(&self, series: &Labels, time_ms: i64) -> bool {
+        self.is_marker_at_return(series, time_ms) || self.is_marker_of_orphan(series, time_ms)
+    }
+
     /// I3: each stored sample was scraped.
     fn check_invented(&self) -> Result {
         let mut scraped = BTreeSet::new();
@@ -125,7 +145,7 @@ impl Judge<'_> {
         let all = self.stored.samples.iter();
         for (series, samples) in all.filter(|(series, _)| metrics.contains(series.metric_name())) {
             let mut samples = samples.iter().filter(|(t, _)| {
-                !self.is_moved_marker(series, **t) && !self.is_marker_at_return(series, **t)
+                !self.is_moved_marker(series, **t) && !self.is_marker_before_scrape(series, **t)
             });
             if let Some(odd) = samples.find(|(t, bits)| !scraped.contains(&(series, **t, **bits))) {
                 return fail("I3", format!("no server has scraped {odd:?} of {series}"));
@@ -192,7 +212,7 @@ impl Judge<'_> {
         if last.series.metric_name() != VERSIONS
             || last.bits == STALE_NAN_BITS
             || self.is_moved_marker(&last.series, last.time_ms + 1)
-            || later.iter().any(|ms| self.is_marker_at_return(&last.series, *ms))
+            || later.iter().any(|ms| self.is_marker_before_scrape(&last.series, *ms))
             || end.end > self.stored.times.end
             || meets(&self.history.crashes, end.clone())
         {
@@ -295,8 +315,8 @@ impl Judge<'_> {
         })
     }
 
-    /// The targets and times at which a brief version shows, because the only server that saw it
-    /// went down before its stale marker. That is a known limit.
+    /// The targets and times of the brief versions that no server has marked. Only a scrape without
+    /// the replica label ends one, so it shows for as long as the successor keeps its label.
     fn unmarked_versions(&self) -> Vec<(&str, Range<i64>)> {
         let all = self.history.samples.iter().filter(|it| it.acked_ms.is_some());
         let brief = all.filter(|it| it.kind == Kind::Uneven && it.series.metric_name() == VERSIONS);
@@ -320,6 +340,7 @@ impl Judge<'_> {
             if meets(&self.history.holes, time_ms - reach_ms - 2 * SCRAPE_MS..time_ms)
                 || query == Query::VersionAge
                     && unmarked.iter().any(|it| it.0 == target && it.1.contains(&time_ms))
+                    && self.is_doubled(target, time_ms)
                 || query == Query::Queued && target != BUSY
                 || query == Query::RecordedRate && time_ms < FIRST_RATE_MS
                 || is_rule && meets(&self.history.delays, time_ms - SCRAPE_MS..time_ms)

@@ -56,7 +56,7 @@ pub struct Target {
     /// When its versions change.
     phase_ms: i64,
     /// How long a brief version lasts.
-    brief_ms: i64,
+    pub brief_ms: i64,
     /// That of the last scrape, negative if it is brief. A server that restarts writes no stale
     /// marker for it.
     pub version: Option<i64>,
@@ -141,6 +141,7 @@ impl Target {
             self.sample(server, COUNTER, None, bits),
             self.sample(server, HISTOGRAM, None, histogram_bits_of(coarse)),
             self.sample(server, VERSIONS, Some(version), bits),
+            self.sample(server, "scrape_duration_seconds", None, bits),
         ];
         all.extend(ended.map(|_| self.sample(server, VERSIONS, ended, STALE_NAN_BITS)));
         if self.instance == BUSY {

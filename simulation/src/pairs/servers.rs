@@ -79,6 +79,14 @@ impl Server {
         self.scraper.borrow_mut().targets.iter_mut().for_each(|it| it.will_fail = true);
     }
 
+    /// Whether its last scrape has found a brief version, and is delivered. `None` without any.
+    pub fn has_sent_brief_version(&self) -> Option<bool> {
+        let scraper = self.scraper.borrow();
+        let target = scraper.targets.iter().find(|it| it.brief_ms > 0)?;
+        let is_sent = self.queues.iter().all(|queue| queue.borrow().is_empty());
+        Some(is_sent && target.version.is_some_and(i64::is_negative))
+    }
+
     fn scrape(&self, history: &mut History, random: &mut Random) {
         let Scraper { number, targets, .. } = &mut *self.scraper.borrow_mut();
         for target in targets.iter_mut().filter(|target| target.next_ms <= now_ms()) {

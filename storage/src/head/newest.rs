@@ -1,11 +1,11 @@
-//! Looks up when a series had its newest sample, or its last one before some time.
+//! Looks up when a series had its samples: the newest, the last before some time, or all since.
 
 use proto::{SeriesId, TenantName, is_stale};
 
 use super::Head;
 use super::lines::FLAG_NEW;
 use super::partition::Partition;
-use super::select::ALL_CHUNKS;
+use super::select::{ALL_CHUNKS, Wanted};
 use crate::chunk::{ChunkIter, HistogramIter};
 use crate::series::{ChunkView, ENCODING_XOR};
 
@@ -70,6 +70,53 @@ impl Head {
         }
         search.result()
     }
+
+    /// The timestamps of a series from a time on, in order, and whether each has a stale marker. A
+    /// chunk that cannot be read counts as empty.
+    pub fn sample_times(
+        &self,
+        tenant: &TenantName,
+        id: SeriesId,
+        from_ms: i64,
+    ) -> Vec<(i64, bool)> {
+        let mut all = Vec::new();
+        let mut add = |ms, is_marker| all.extend((ms >= from_ms).then_some((ms, is_marker)));
+        let mut in_files = Vec::new();
+        {
+            let partition = self.partition(id.partition(self.partitions())).lock();
+            let Some(slot) = partition.find_named(tenant, id) else { return Vec::new() };
+            let wanted = Wanted::Time {
+                start_ms: from_ms,
+                end_ms: i64::MAX,
+                labels_only: false,
+                latest_only: false,
+            };
+            partition.visit_chunks(slot, wanted, &mut |chunk| {
+                let ChunkView { encoding, data, .. } = chunk.view;
+                match chunk.spilled().and_then(|line| partition.place_of(line)) {
+                    Some((file, place)) => in_files.push((file.clone(), place, encoding)),
+                    None => visit_times(encoding, data, &mut add),
+                }
+            });
+        }
+        for (file, place, encoding) in in_files {
+            visit_times(encoding, file.read(place, &mut Vec::new()).unwrap_or_default(), &mut add);
+        }
+        all.sort_unstable();
+        all.dedup_by_key(|(time_ms, _)| *time_ms);
+        all
+    }
+}
+
+/// Calls `visit` with each timestamp of a chunk, and whether it has a stale marker.
+fn visit_times(encoding: u8, data: &[u8], mut visit: impl FnMut(i64, bool)) {
+    if encoding == ENCODING_XOR {
+        let samples = ChunkIter::new(encoding, data).into_iter().flatten();
+        samples.map_while(Result::ok).for_each(|(ms, value)| visit(ms, is_stale(value)));
+    } else {
+        let samples = HistogramIter::new(encoding, data).into_iter().flatten();
+        samples.map_while(Result::ok).for_each(|(ms, it)| visit(ms, it.is_none()));
+    }
 }
 
 /// Finds the samples around a time, in any order.
@@ -104,13 +151,7 @@ impl Search {
     }
 
     fn add_chunk(&mut self, encoding: u8, data: &[u8]) {
-        if encoding == ENCODING_XOR {
-            let samples = ChunkIter::new(encoding, data).into_iter().flatten();
-            samples.map_while(Result::ok).for_each(|(ms, value)| self.add(ms, is_stale(value)));
-        } else {
-            let samples = HistogramIter::new(encoding, data).into_iter().flatten();
-            samples.map_while(Result::ok).for_each(|(ms, it)| self.add(ms, it.is_none()));
-        }
+        visit_times(encoding, data, |time_ms, is_marker| self.add(time_ms, is_marker));
     }
 }
 

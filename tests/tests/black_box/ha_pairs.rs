@@ -234,6 +234,35 @@ fn one_version_shows_at_all_times_if_a_label_changes_while_the_elected_server_re
 }
 
 #[test]
+fn a_failover_ends_a_series_that_only_the_failed_server_has_seen_and_no_other() {
+    let mut site = Site::start(ClusterPlan::of(1), "");
+    site.start_ms += 13 * 60_000;
+    let marker = f64::from_bits(STALE_NAN_BITS);
+    let scrape = |server, second, page: &[(&str, f64)]| {
+        let all = page.iter().map(|(v, value)| (series_of("info", server, &[("v", v)]), *value));
+        site.write(second, &Vec::from_iter(all.chain([(series_of("up", server, &[]), 1.0)])));
+    };
+    scrape("a", 0, &[("back", 1.0)]);
+    scrape("a", 10, &[("back", 1.0)]);
+    scrape("a", 20, &[("back", marker)]);
+    scrape("a", 30, &[("back", 1.0), ("brief", 1.0), ("late", 1.0)]);
+    // A rule has a schedule of its own.
+    site.write(31, &[(series_of("info", "a", &[("v", "recorded")]), 1.0)]);
+    site.scrape("m", "a", 36..37);
+    scrape("b", 17, &[("back", 1.0)]);
+    scrape("b", 27, &[("back", marker)]);
+    scrape("b", 35, &[("back", 1.0), ("new", 1.0)]);
+    site.go_on_alone("b", 45..76);
+    wait_for("the orphan to end", LIMIT, || {
+        let counts = [34, 35].map(|second| site.count("info{v='brief'}", second));
+        if counts == [1, 0] { Ok(()) } else { Err(format!("{counts:?}")) }
+    });
+    // This part of the successor's scrape comes after the node has ended its series.
+    site.write(35, &[(series_of("info", "b", &[("v", "late")]), 1.0)]);
+    assert_eq!([31, 34, 35].map(|second| site.count("info", second)), [4; 3]);
+}
+
+#[test]
 fn no_server_is_elected_until_all_nodes_have_the_setting() {
     let mut site = Site::start(ClusterPlan::of(3).flag("--receive.replication-factor=2"), "");
     let late = site.cluster.folder().join("late.yml");

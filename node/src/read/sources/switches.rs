@@ -6,6 +6,8 @@ use cluster::state::Pair;
 
 /// Heartbeats take this long to tell all nodes that one of them is still storing those requests.
 pub(crate) const NEWS_MS: i64 = 3_000;
+/// Then the owners of series have this long to end those that the successor does not continue.
+const SWEEP_MS: i64 = 1_000;
 /// Upper bound on both the duration of a switch and the age of the samples that it stores.
 const REACH_MS: i64 = 10 * 60_000;
 
@@ -14,8 +16,13 @@ pub(crate) fn settles_ms(pair: &Pair, servers: &Servers, now_ms: i64) -> i64 {
     if pair.successor().is_some() {
         return now_ms + NEWS_MS;
     }
+    replayed_ms(pair, servers).map_or(0, |ms| ms + SWEEP_MS)
+}
+
+/// By when all nodes have stored the buffered requests of the last switch, as far as is known now.
+pub(crate) fn replayed_ms(pair: &Pair, servers: &Servers) -> Option<i64> {
     let replaying_ms = servers.get(&pair.current().server).map_or(0, |seen| seen.replaying_ms);
-    pair.switch_times_ms().next().map_or(0, |began_ms| began_ms.max(replaying_ms) + NEWS_MS)
+    pair.switch_times_ms().next().map(|began_ms| began_ms.max(replaying_ms) + NEWS_MS)
 }
 
 /// Whether a switch of this pair can matter to a read that ends at this time.
@@ -46,8 +53,8 @@ mod tests {
         for (pair, replaying_ms, expected) in [
             (pair(0, NOW_MS, false), NOW_MS, 0),
             (pair(0, 0, true), 0, NOW_MS + NEWS_MS),
-            (pair(1, 50_000, false), 0, 50_000 + NEWS_MS),
-            (pair(1, 50_000, false), 70_000, 70_000 + NEWS_MS),
+            (pair(1, 50_000, false), 0, 50_000 + NEWS_MS + SWEEP_MS),
+            (pair(1, 50_000, false), 70_000, 70_000 + NEWS_MS + SWEEP_MS),
         ] {
             let mut seen = Sighting::default();
             seen.replaying_ms = replaying_ms;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use proto::{Labels, STALE_NAN_BITS};
+use proto::{Labels, STALE_NAN_BITS, TenantName};
 
 use super::checking::{is_marker, storable, target_of};
 use super::plan::{ALWAYS, CHECKED_AFTER_MS, End, needs_own_marker, probes_ms};
@@ -80,7 +80,7 @@ impl Ingester {
             }
         }
         let Some(body) = due.first().map(|it| it.body.clone()) else { return Ok(()) };
-        let request = self.request_of(&body, &markers).await?.request;
+        let request = self.request_of(&body.tenant, &markers).await?.request;
         let asked = Vec::from_iter((0..request.series()).map(|at| (at, now_ms)));
         let lasts = self.router.last_samples(&request, &asked, Reading::Current).await?;
         let ends = Vec::from_iter(lasts.into_iter().enumerate().filter_map(|(at, last)| {
@@ -106,7 +106,7 @@ impl Ingester {
             }
         }
         if !ended.is_empty() {
-            self.store(self.request_of(&body, &ended).await?).await?;
+            self.store(self.request_of(&body.tenant, &ended).await?).await?;
         }
         for Endings { markers, due_ms, .. } in due {
             markers.retain(|(labels, _)| open.contains_key(labels));
@@ -161,7 +161,7 @@ impl Ingester {
         let labeled = BTreeMap::from_iter(markers.iter().filter_map(|(labels, time_ms)| {
             Some((Labels::from_pairs(labels.iter().chain([replica])).ok()?, *time_ms))
         }));
-        let request = self.request_of(body, &labeled).await?.request;
+        let request = self.request_of(&body.tenant, &labeled).await?.request;
         let asked = (0..request.series()).filter_map(|at| Some((at, request.time_of(at)?)));
         let asked = Vec::from_iter(asked);
         let lasts = self.router.last_samples(&request, &asked, Reading::Current).await?;
@@ -170,19 +170,20 @@ impl Ingester {
         let needed = needed.filter_map(|((at, ms), _)| Some((request.canonical_labels(at)?, ms)));
         let needed = BTreeMap::from_iter(needed);
         if !needed.is_empty() {
-            self.store(self.request_of(body, &needed).await?).await?;
+            self.store(self.request_of(&body.tenant, &needed).await?).await?;
         }
         endings.markers.clear();
         Ok(())
     }
 
-    async fn request_of(
+    /// A request with a stale marker for each series, at the time beside it.
+    pub(super) async fn request_of(
         &self,
-        body: &Body,
+        tenant: &TenantName,
         markers: &BTreeMap<Labels, i64>,
     ) -> Result<Built, WriteError> {
         let marker = f64::from_bits(STALE_NAN_BITS);
-        let built = self.decode_kept(&body.tenant, Limited::Acknowledged, |builder| {
+        let built = self.decode_kept(tenant, Limited::Acknowledged, |builder| {
             builder.expect_conflicts();
             markers.iter().try_for_each(|(labels, ms)| builder.series(labels, &[(*ms, marker)]))
         });

@@ -106,18 +106,23 @@ impl Floor {
         Floor { values_ms: end_ms.max(time_ms + margin_ms), markers_ms: end_ms - early_ms, end_ms }
     }
 
+    /// Also takes all samples from this time on.
+    pub fn or_from(self, time_ms: i64) -> Floor {
+        let values_ms = self.values_ms.min(time_ms);
+        Floor { values_ms, markers_ms: self.markers_ms.min(values_ms), ..self }
+    }
+
     /// For a series whose last sample is a stale marker. That may be a standby's and follow a gap,
     /// or the series that replaces it may have been in the last server's queue. Otherwise the end
     /// stays where that other series begins, since an earlier one would leave a hole.
-    pub fn or_after_value(self, value: LastSample, delivered_ms: i64) -> Floor {
+    fn or_after_value(self, value: LastSample, delivered_ms: i64) -> Floor {
         let marker_ms = self.end_ms - 1;
         if value.interval_ms.map(|ms| ms * 3 / 2).is_some_and(|gap_ms| {
-            marker_ms - value.time_ms <= gap_ms && delivered_ms - marker_ms > gap_ms.min(OVERDUE_MS)
+            marker_ms - value.time_ms <= gap_ms && delivered_ms > marker_ms + gap_ms.min(OVERDUE_MS)
         }) {
             return self;
         }
-        let values_ms = self.values_ms.min(Floor::after(value).values_ms);
-        Floor { values_ms, markers_ms: self.markers_ms.min(values_ms), ..self }
+        self.or_from(Floor::after(value).values_ms)
     }
 }
 
@@ -133,14 +138,30 @@ pub(super) struct Delivery<T> {
 struct Reach {
     /// When the first sample that it has not delivered was due.
     due_ms: i64,
-    /// The scrape before that one was later.
-    previous_ms: i64,
+    /// It has delivered all earlier scrapes in full.
+    open_ms: i64,
+    /// The longest of its series.
+    interval_ms: Option<i64>,
 }
 
 impl Reach {
+    fn of(until_ms: i64, last: LastSample) -> Option<Reach> {
+        let interval_ms = last.interval_ms?.max(1);
+        let missed =
+            if last.is_marker { (until_ms - last.time_ms).max(0) / interval_ms } else { 0 };
+        let scrape_ms = last.time_ms + missed * interval_ms;
+        let due_ms = until_ms.min(scrape_ms + interval_ms);
+        let is_complete = due_ms == until_ms && until_ms - scrape_ms > OVERDUE_MS;
+        let open_ms = if is_complete { scrape_ms + 1 } else { due_ms - interval_ms * 3 / 2 };
+        Some(Reach { due_ms, open_ms, interval_ms: Some(interval_ms) })
+    }
+
     fn and(self, other: Reach) -> Reach {
-        let previous_ms = self.previous_ms.min(other.previous_ms);
-        Reach { due_ms: self.due_ms.min(other.due_ms), previous_ms }
+        Reach {
+            due_ms: self.due_ms.min(other.due_ms),
+            open_ms: self.open_ms.min(other.open_ms),
+            interval_ms: self.interval_ms.max(other.interval_ms),
+        }
     }
 }
 
@@ -149,13 +170,10 @@ impl<T: Ord> Delivery<T> {
     pub fn of(until_ms: i64, lasts: impl Iterator<Item = (T, LastSample)>) -> Self {
         let mut of_targets = BTreeMap::<T, Reach>::new();
         for (target, last) in lasts {
-            let Some(interval_ms) = last.interval_ms else { continue };
-            let next_ms = if last.is_marker { until_ms } else { last.time_ms + interval_ms };
-            let due_ms = next_ms.min(until_ms);
-            let own = Reach { due_ms, previous_ms: due_ms - interval_ms * 3 / 2 };
+            let Some(own) = Reach::of(until_ms, last) else { continue };
             of_targets.entry(target).and_modify(|it| *it = it.and(own)).or_insert(own);
         }
-        let unknown = Reach { due_ms: until_ms, previous_ms: i64::MIN };
+        let unknown = Reach { due_ms: until_ms, open_ms: i64::MIN, interval_ms: None };
         let of_all = of_targets.values().copied().reduce(Reach::and).unwrap_or(unknown);
         Delivery { of_targets, of_all }
     }
@@ -164,19 +182,29 @@ impl<T: Ord> Delivery<T> {
         *self.of_targets.get(target).unwrap_or(&self.of_all)
     }
 
-    pub fn until_ms(&self, target: &T) -> i64 {
-        self.reach(target).due_ms
+    /// For a series that the last server has ended after this `value`. `is_replaced` says that
+    /// this server has a series of the same metric and target that the last one has never had.
+    pub fn floor_of_ended(
+        &self,
+        target: &T,
+        of_marker: Floor,
+        mut value: LastSample,
+        is_replaced: bool,
+    ) -> Floor {
+        let reach = self.reach(target);
+        value.interval_ms = value.interval_ms.or(reach.interval_ms);
+        of_marker.or_after_value(value, if is_replaced { reach.due_ms } else { i64::MAX })
     }
 
     /// For a series that the last server has never had. Older samples of it would overlap the
     /// version that this server has seen in their place.
     pub fn floor_of_new(&self, target: &T) -> Floor {
         if planted!("new-series-ignore-their-target") {
-            let from_ms = self.of_all.previous_ms;
+            let from_ms = self.of_all.open_ms;
             return Floor { values_ms: from_ms, markers_ms: from_ms, end_ms: from_ms };
         }
         // Another request may give the series an earlier floor, so it takes every marker.
-        Floor { values_ms: self.reach(target).previous_ms, ..Floor::NONE }
+        Floor { values_ms: self.reach(target).open_ms, ..Floor::NONE }
     }
 }
 

@@ -1,12 +1,13 @@
 //! Reads a server's samples from a body once more, and stores them.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::{KeyedMap, SeriesId, TenantName};
+use storage::head::LastSample;
 use tokio::time::Instant;
 
-use super::checking::target_of;
+use super::checking::{is_marker, target_of};
 use super::filter::{Release, SERVERS_MAX};
 use super::plan::{Delivery, Floor, Route};
 use super::{Kept, PairFilter, Protocol, Server};
@@ -15,6 +16,7 @@ use crate::write::builder::{Built, RequestBuilder};
 use crate::write::ingester::BODY_DEADLINE;
 use crate::write::outcome::{Rejections, WriteOutcome};
 use crate::write::replica::Reading;
+use crate::write::request::Request;
 use crate::write::{Ingester, WriteError};
 
 /// Which of the tenant's limits apply.
@@ -79,6 +81,15 @@ impl Ingester {
             }
             ended.extend(last.filter(|it| it.is_marker).map(|it| (at, it.time_ms - 1)));
         }
+        let group_of = |at| {
+            let labels = request.canonical_labels(at);
+            (target_of(&request, at), labels.map(|it| it.metric_name().to_owned()))
+        };
+        let with_new = LazyCell::new(|| {
+            let is_new = |at: &usize| lasts[*at].is_none_or(|it| it.time_ms > until_ms);
+            BTreeSet::from_iter((0..lasts.len()).filter(is_new).map(group_of))
+        });
+        self.mind_returns(&request, &lasts, &mut floors).await?;
         // Each standby may have added a marker.
         for _ in 1..SERVERS_MAX {
             let earlier = self.router.last_samples(&request, &ended, Reading::First).await?;
@@ -86,8 +97,9 @@ impl Ingester {
                 match (last.filter(|it| it.time_ms <= asked_ms), floors.get_mut(&request.ids[at])) {
                     (Some(last), _) if last.is_marker => ended.push((at, last.time_ms - 1)),
                     (Some(value), Some(floor)) => {
-                        let delivered_ms = delivery.until_ms(&target_of(&request, at));
-                        *floor = floor.or_after_value(value, delivered_ms);
+                        let group = group_of(at);
+                        let is_replaced = with_new.contains(&group);
+                        *floor = delivery.floor_of_ended(&group.0, *floor, value, is_replaced);
                     }
                     _ => {}
                 }
@@ -102,6 +114,38 @@ impl Ingester {
             self.release_some(server, &early, ids).await?;
         }
         Ok(floors)
+    }
+
+    /// Keeps the stale markers of either server from ending a series that has returned since.
+    async fn mind_returns(
+        &self,
+        request: &Request,
+        lasts: &[Option<LastSample>],
+        floors: &mut KeyedMap<SeriesId, Floor>,
+    ) -> Result<(), WriteError> {
+        let mut early = Vec::new();
+        for (at, time_ms) in request.sample_times() {
+            let Some((last, floor)) = lasts[at].zip(floors.get_mut(&request.ids[at])) else {
+                continue;
+            };
+            if last.is_marker && last.time_ms == time_ms - 1 {
+                // A node has guessed that this scrape lacks the series.
+                *floor = floor.or_from(time_ms);
+            } else if !last.is_marker
+                && (floor.markers_ms..floor.end_ms).contains(&time_ms)
+                && is_marker(request, at, time_ms)
+            {
+                early.push((at, time_ms));
+            }
+        }
+        // Such a marker moves behind the last value, unless the series was already absent then.
+        let before = self.router.last_samples(request, &early, Reading::Current).await?;
+        for ((at, time_ms), last) in early.into_iter().zip(before) {
+            if last.is_some_and(|it| it.is_marker || it.time_ms > time_ms) {
+                floors.entry(request.ids[at]).and_modify(|it| it.markers_ms = it.end_ms);
+            }
+        }
+        Ok(())
     }
 
     /// Stores some series with their label. The IDs are those without it.

@@ -2,7 +2,7 @@
 
 use super::{Bug, bug};
 
-pub const BUGS: [Bug; 11] = [
+pub const BUGS: [Bug; 12] = [
     bug(
         "G139",
         "standby-never-takes-over",
@@ -79,5 +79,12 @@ pub const BUGS: [Bug; 11] = [
         "the slowest target of a request decides from when its new series lose their label",
         &["I55"],
         "a brief series loses its label at a switch, and its stale marker keeps it",
+    ),
+    bug(
+        "G162",
+        "orphans-stay",
+        "no node ends the series that a successor does not continue",
+        &["I55"],
+        "a brief version that only the failed server has seen shows beside the next one",
     ),
 ];

@@ -57,14 +57,46 @@ fn a_series_is_new_only_as_far_as_the_last_server_has_delivered_the_others() {
         (target, LastSample::new(last_s * 1_000, Some(every_s * 1_000)))
     });
     let delivery = Delivery::of(100_000, others);
-    for (target, floor_s, until_s) in
-        [("quick", 70, 100), ("behind", 40, 70), ("slow", 10, 100), ("unknown", 10, 70)]
-    {
-        let floor = Floor { values_ms: floor_s * 1_000, ..Floor::NONE };
+    for (target, values_ms, until_s) in [
+        ("quick", 70_000, 100),
+        ("behind", 40_000, 70),
+        ("slow", 70_001, 100),
+        ("unknown", 40_000, 70),
+    ] {
+        let floor = Floor { values_ms, ..Floor::NONE };
         assert_eq!(delivery.floor_of_new(&target), floor);
-        assert_eq!(delivery.until_ms(&target), until_s * 1_000);
+        assert_eq!(delivery.reach(&target).due_ms, until_s * 1_000);
     }
     assert_eq!(Delivery::of(100_000, [].into_iter()).floor_of_new(&"unknown"), Floor::NONE);
+}
+
+#[test]
+fn a_new_series_stays_out_of_the_scrapes_that_the_last_server_has_delivered_in_full() {
+    for (last_s, is_marker, floor_ms) in
+        [(91, false, 91_001), (61, true, 91_001), (95, false, 55_000)]
+    {
+        let mut last = LastSample::new(last_s * 1_000, Some(30_000));
+        last.is_marker = is_marker;
+        let delivery = Delivery::of(100_000, [("a", last)].into_iter());
+        assert_eq!(delivery.floor_of_new(&"a").values_ms, floor_ms, "{last:?}");
+    }
+}
+
+#[test]
+fn an_end_moves_only_to_make_room_for_a_series_that_the_last_server_may_have_lost() {
+    // The marker, and whether the successor has such a series.
+    for (marker_s, is_replaced, moves) in [(95, true, true), (95, false, false), (80, true, false)]
+    {
+        let delivery =
+            Delivery::of(100_000, [("a", LastSample::new(95_000, Some(15_000)))].into_iter());
+        let of_marker = Floor::after(LastSample::new(marker_s * 1_000, Some(15_000)));
+        // A pending pod has a single value, and so no interval.
+        for interval_ms in [Some(15_000), None] {
+            let value = LastSample::new((marker_s - 15) * 1_000, interval_ms);
+            let floor = delivery.floor_of_ended(&"a", of_marker, value, is_replaced);
+            assert_eq!(floor != of_marker, moves, "{marker_s} {is_replaced} {interval_ms:?}");
+        }
+    }
 }
 
 #[test]
