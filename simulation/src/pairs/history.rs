@@ -9,6 +9,7 @@ use proto::Labels;
 
 use super::script::{COUNTER, SHARDS};
 use crate::Violation;
+use crate::world::clock::EPOCH_MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -51,6 +52,8 @@ pub struct Term {
     pub server: usize,
     pub began_ms: i64,
     pub closed_ms: Option<i64>,
+    /// The newest sample of the servers before it.
+    pub failed_ms: Option<i64>,
 }
 
 /// A response without warnings to a query that began right after a switch.
@@ -95,7 +98,8 @@ impl History {
             if number == terms.len() {
                 terms.iter_mut().for_each(|term| _ = term.closed_ms.get_or_insert(now_ms));
                 let server = pair.current().server.parse().expect("servers have numbers as names");
-                terms.push(Term { server, began_ms: now_ms, closed_ms: None });
+                let failed_ms = pair.current().overlap_until_ms.map(|ms| ms - EPOCH_MS);
+                terms.push(Term { server, began_ms: now_ms, closed_ms: None, failed_ms });
             }
             if let Some(term) = terms.get_mut(number).filter(|_| pair.successor().is_some()) {
                 term.closed_ms.get_or_insert(now_ms);

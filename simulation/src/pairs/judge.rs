@@ -18,6 +18,8 @@ const NOTICED_MS: i64 = 1_000;
 /// The samples of a successor are stored from its term's beginning, as far as a series had none
 /// shortly before. All of them are stored after this time.
 const TAKEN_OVER_MS: i64 = 15_000;
+/// A switch ends no series whose last value is this much older than the failed server's newest.
+const ORPHAN_AGE_MS_MAX: i64 = 2 * 60_000;
 /// The range of the rates.
 const RANGE_MS: i64 = 60_000;
 /// A server's second scrape can come after three intervals, and the next evaluation after that.
@@ -114,16 +116,21 @@ impl Judge<'_> {
             })
     }
 
-    /// Whether a stale marker was stored at a switch, right before a scrape that lacks the series.
-    /// One with a single value does not wait for the rest of that scrape.
+    /// Whether a stale marker follows one of a failed server's last values, right before a scrape
+    /// that lacks the series. One with a single value does not wait for the rest of that scrape.
     fn is_marker_of_orphan(&self, series: &Labels, time_ms: i64) -> bool {
         let Some(stored) = self.stored.samples.get(series) else { return false };
         let mut scrape = self.history.samples.iter().filter(|it| {
             it.time_ms == time_ms + 1 && it.series.get("instance") == series.get("instance")
         });
-        let mut switches = self.history.terms_of(series).iter().skip(1);
+        let is_left = self.history.terms_of(series).iter().any(|term| {
+            let Some(failed_ms) = term.failed_ms else { return false };
+            let mut last = stored.range(failed_ms - ORPHAN_AGE_MS_MAX..=failed_ms);
+            last.any(|(ms, bits)| *ms < time_ms && *bits != STALE_NAN_BITS)
+                && time_ms < term.began_ms + KEPT_MS
+        });
         stored.get(&time_ms) == Some(&STALE_NAN_BITS)
-            && switches.any(|term| time_ms < term.began_ms + KEPT_MS)
+            && is_left
             && scrape.clone().next().is_some()
             && (stored.range(..time_ms).count() == 1
                 || scrape.all(|it| it.series != *series || it.bits == STALE_NAN_BITS))
