@@ -62,11 +62,14 @@ impl Scrapes {
         Scrapes { times_ms, interval_ms }
     }
 
-    /// Whether a value is from these scrapes. A single one may be from a scrape whose report is not
-    /// stored. Any other series must match exactly, since a rule can be in step by chance.
+    /// Whether a value is from these scrapes. The report of its own scrape may be lost or skipped,
+    /// so it need only be in step. A series with another interval is in step by chance.
     fn have(&self, value: LastSample) -> bool {
-        let interval_ms = self.interval_ms.filter(|_| value.interval_ms.is_none());
-        self.times_ms.iter().map(|ms| ms - value.time_ms).any(|distance_ms| match interval_ms {
+        let own_ms = value.interval_ms.map(rounded_ms);
+        let interval_ms = self.interval_ms.filter(|ms| own_ms.is_none_or(|it| it == *ms));
+        let reports_ms =
+            self.times_ms.iter().filter(|ms| own_ms.is_none() || **ms <= value.time_ms);
+        reports_ms.map(|ms| ms - value.time_ms).any(|distance_ms| match interval_ms {
             Some(ms) => (distance_ms + JITTER_MS).rem_euclid(ms) <= 2 * JITTER_MS,
             None => distance_ms == 0,
         })
@@ -182,6 +185,8 @@ mod tests {
             (Suspect { sibling_ms: Some(103_000), ..steady }, SKIPPED, 158, 102_999),
             (suspect(85, Some(15)), SCRAPES, 150, 99_999),
             (suspect(100, Some(30)), &[55, 70, 100, 110], 150, 109_999),
+            // The failed server has not delivered its last report.
+            (steady, &[55, 70, 85, 110, 125], 150, 109_999),
             // A scrape that follows so closely is no evidence.
             (steady, &[55, 70, 85, 100, 103, 118], 158, 117_999),
         ] {
