@@ -7,7 +7,9 @@ use proto::maps::FixedHasher;
 use proto::{SeriesId, is_stale};
 use storage::head::LastSample;
 
-use super::plan::{Lack, Tally, continued_by_ms, has_counterpart, is_foreign, own_until_ms};
+use super::plan::{
+    Lack, Tally, continued_by_ms, has_counterpart, is_foreign, outlasts_term, own_until_ms,
+};
 use super::{Kept, Server};
 use crate::metrics::Reason;
 use crate::write::builder::Built;
@@ -250,7 +252,10 @@ impl Ingester {
         let later = self.router.last_samples(request, &continued, Reading::Current).await?;
         let all = own.into_iter().zip(later);
         let same = all.filter(|((_, own_ms), later)| later.is_some_and(|it| it.time_ms == *own_ms));
-        Ok(same.map(|((sample, _), _)| sample).collect())
+        let marked = asked.iter().zip(lasts).filter_map(|(&(series, ms), last)| {
+            outlasts_term(ms, (*last)?, until_ms).then_some((series, ms))
+        });
+        Ok(same.map(|((sample, _), _)| sample).chain(marked).collect())
     }
 
     fn note_failed_check(&self, server: &Server, kept: &Kept, tally: Tally, differs: bool) {

@@ -233,6 +233,12 @@ pub(super) fn continued_by_ms(time_ms: i64, last: LastSample, own_until_ms: i64)
     may_be_own.then(|| (last.time_ms + gap_ms).max(time_ms + OVERDUE_MS))
 }
 
+/// Whether a former server still has a series that has a stale marker from around the end of its
+/// term. The successor may never have had it, so that marker is no counterpart.
+pub(super) fn outlasts_term(time_ms: i64, last: LastSample, own_until_ms: i64) -> bool {
+    last.is_marker && last.time_ms < time_ms.min(own_until_ms + STANDBY_KEPT_MS)
+}
+
 /// Whether the elected server has not had a series lately. A gap, as from a restart, does not
 /// count.
 pub(super) fn is_foreign(time_ms: i64, last: Option<LastSample>) -> bool {

@@ -130,6 +130,21 @@ fn a_former_servers_own_sample_is_no_counterpart_unless_the_series_goes_on_in_ti
 }
 
 #[test]
+fn a_stale_marker_of_a_switch_is_no_counterpart_for_the_former_servers_values() {
+    // That server's term has ended at second 75.
+    for (last_s, is_marker, time_s, expected) in [
+        (82, true, 90, true),
+        (82, false, 90, false),
+        (92, true, 90, false),
+        (140, true, 150, false),
+    ] {
+        let mut last = LastSample::new(last_s * 1_000, Some(15_000));
+        last.is_marker = is_marker;
+        assert_eq!(outlasts_term(time_s * 1_000, last, 75_000), expected, "{last:?}");
+    }
+}
+
+#[test]
 fn a_node_that_stops_divides_a_request_where_the_elected_server_has_passed_it() {
     let standing = Standing { elected_ms: 160_000, ..Standing::default() };
     assert_eq!(standing.alike_until_ms(70_000, Haste::Stopping), 100_000);
