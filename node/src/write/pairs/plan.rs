@@ -151,8 +151,11 @@ impl Reach {
             if last.is_marker { (until_ms - last.time_ms).max(0) / interval_ms } else { 0 };
         let scrape_ms = last.time_ms + missed * interval_ms;
         let due_ms = until_ms.min(scrape_ms + interval_ms);
-        let is_complete = due_ms == until_ms && until_ms - scrape_ms > OVERDUE_MS;
-        let open_ms = if is_complete { scrape_ms + 1 } else { due_ms - interval_ms * 3 / 2 };
+        // Its last complete scrape is the last one that would be overdue by now.
+        let complete_ms = until_ms - OVERDUE_MS - 1;
+        let complete_ms = complete_ms - (complete_ms - scrape_ms).rem_euclid(interval_ms);
+        let is_behind = due_ms < until_ms;
+        let open_ms = if is_behind { due_ms - interval_ms * 3 / 2 } else { complete_ms + 1 };
         Some(Reach { due_ms, open_ms, interval_ms: Some(interval_ms) })
     }
 

@@ -58,7 +58,7 @@ fn a_series_is_new_only_as_far_as_the_last_server_has_delivered_the_others() {
     });
     let delivery = Delivery::of(100_000, others);
     for (target, values_ms, until_s) in [
-        ("quick", 70_000, 100),
+        ("quick", 75_001, 100),
         ("behind", 40_000, 70),
         ("slow", 70_001, 100),
         ("unknown", 40_000, 70),
@@ -73,7 +73,7 @@ fn a_series_is_new_only_as_far_as_the_last_server_has_delivered_the_others() {
 #[test]
 fn a_new_series_stays_out_of_the_scrapes_that_the_last_server_has_delivered_in_full() {
     for (last_s, is_marker, floor_ms) in
-        [(91, false, 91_001), (61, true, 91_001), (95, false, 55_000)]
+        [(91, false, 91_001), (61, true, 91_001), (95, false, 65_001)]
     {
         let mut last = LastSample::new(last_s * 1_000, Some(30_000));
         last.is_marker = is_marker;
