@@ -1,7 +1,10 @@
 //! Replication's worker that ends the series that the failed server of an HA pair has left.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+
+use cluster::state::PairKey;
 
 use super::Services;
 use super::periodic::{Passed, Periodic};
@@ -28,6 +31,9 @@ pub(super) struct Rounds {
     passed_ms: i64,
     /// When all pairs are swept again.
     next_ms: i64,
+    /// How far each successor has been behind at most. The shards of its queue catch up one by one,
+    /// so the wait for a late sample must pass in real time too.
+    lags_ms: BTreeMap<PairKey, i64>,
 }
 
 impl Periodic for OrphansActor {
@@ -41,18 +47,23 @@ impl Periodic for OrphansActor {
         let is_round = now_ms >= rounds.next_ms;
         let mut wake_ms = now_ms + CHECK_EVERY_MS;
         let mut series = 0;
+        let lags_ms = std::mem::take(&mut rounds.lags_ms);
         let state = cluster.state();
         for (key, pair) in state.pairs() {
             let began_ms = pair.switch_times_ms().next().filter(|_| pair.successor().is_none());
-            let first_ms = began_ms
-                .filter(|ms| now_ms - ms < SWEPT_FOR_MS)
-                .and_then(|_| replayed_ms(pair, &cluster.servers_of(key)));
-            let Some(first_ms) = first_ms else { continue };
+            if began_ms.is_none_or(|ms| now_ms - ms >= SWEPT_FOR_MS) {
+                continue;
+            }
+            let servers = cluster.servers_of(key);
+            let Some(first_ms) = replayed_ms(pair, &servers) else { continue };
+            let Some(elected) = servers.get(&pair.current().server) else { continue };
+            let lag_ms = (now_ms - elected.newest_ms).max(lags_ms.get(key).copied().unwrap_or(0));
+            rounds.lags_ms.insert(key.clone(), lag_ms);
             // Queries wait for the first sweep after a switch, so that one waits for no round.
             if first_ms > now_ms {
                 wake_ms = wake_ms.min(first_ms);
             } else if (is_round || first_ms > passed_ms)
-                && let Some(sweep) = self.ingester.sweep_of(key)
+                && let Some(sweep) = self.ingester.sweep_of(key, now_ms - lag_ms)
             {
                 let head = head.clone();
                 let swept = run_blocking(&**threads, move || sweep.run(&head)).await?;

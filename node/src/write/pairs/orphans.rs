@@ -31,6 +31,7 @@ const JITTER_MS: i64 = 2;
 pub(super) struct Progress {
     /// The failed server's newest sample.
     pub failed_ms: i64,
+    /// The successor's newest sample, as if it had never sent faster than real time.
     pub elected_ms: i64,
 }
 

@@ -29,6 +29,8 @@ pub(crate) struct Sweep {
     tenant: TenantName,
     selection: Selection,
     progress: Progress,
+    /// The successor's newest sample.
+    newest_ms: i64,
 }
 
 /// What a sweep has found.
@@ -148,12 +150,13 @@ impl Sweep {
 }
 
 impl Ingester {
-    /// `None` if no server of the pair is known to have been elected before this one.
-    pub(crate) fn sweep_of(&self, key: &PairKey) -> Option<Sweep> {
+    /// `None` if no server of the pair is known to have been elected before this one. See
+    /// [`Progress::elected_ms`].
+    pub(crate) fn sweep_of(&self, key: &PairKey, elected_ms: i64) -> Option<Sweep> {
         let cluster = self.routing.cluster();
         let state = cluster.state();
         let term = state.pairs().get(key)?.current();
-        let elected_ms = cluster.servers_of(key).get(&term.server)?.newest_ms;
+        let newest_ms = cluster.servers_of(key).get(&term.server)?.newest_ms;
         let progress = Progress { failed_ms: term.overlap_until_ms?, elected_ms };
         let tenant = TenantName::new(key.tenant()).ok()?;
         let settings = self.quota.limits().of_pairs(&tenant)?;
@@ -164,7 +167,7 @@ impl Ingester {
         ];
         let tenants = vec![Matcher::equal("", key.tenant())];
         let selection = Selection { tenants, matchers, ..Selection::default() };
-        Some(Sweep { tenant, selection, progress })
+        Some(Sweep { tenant, selection, progress, newest_ms })
     }
 
     /// After an error, the next sweep finds the orphans again.
@@ -180,12 +183,12 @@ impl Ingester {
 
     /// This node may have only some samples of a series, so it first asks all owners.
     async fn store_markers(&self, swept: Swept) -> Result<(), WriteError> {
-        let Swept { sweep: Sweep { tenant, progress, .. }, mut markers, lasts, .. } = swept;
+        let Swept { sweep: Sweep { tenant, newest_ms, .. }, mut markers, lasts, .. } = swept;
         if markers.is_empty() || journal::planted!("orphans-stay") {
             return Ok(());
         }
         let request = self.request_of(&tenant, &markers).await?.request;
-        let until_ms = progress.elected_ms + STANDBY_KEPT_MS;
+        let until_ms = newest_ms + STANDBY_KEPT_MS;
         let asked = Vec::from_iter((0..request.series()).map(|at| (at, until_ms)));
         let of_owners = self.router.last_samples(&request, &asked, Reading::Current).await?;
         for (at, (id, last)) in request.ids.iter().zip(of_owners).enumerate() {
