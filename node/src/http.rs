@@ -9,6 +9,6 @@ pub(crate) mod profile;
 pub mod query_api;
 pub mod receive;
 pub mod starting;
-pub mod tenant;
+pub(crate) mod tenant;
 
 pub use crate::server::{guard, serving};

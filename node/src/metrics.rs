@@ -98,10 +98,6 @@ metrics! {
         "granary_query_incomplete_answers",
         "Answers with the warning that they may be incomplete, by handler"
     );
-    ignored_tenant_headers: Family<HandlerLabels, Counter> = plain(
-        "granary_http_ignored_tenant_headers",
-        "Requests that named a tenant in another header than --receive.tenant-header"
-    );
     left_out: Family<KindLabels, Counter> = plain(
         "granary_receive_left_out",
         "Exemplars and metadata entries that were not stored, by kind"

@@ -248,7 +248,8 @@ impl Start {
     fn new(config: Config, env: Env, listeners: Listeners) -> Start {
         let readiness = Arc::new(Readiness::starting("starting"));
         let is_local = config.http_address.ip().is_loopback() && !config.http_anonymous;
-        let guard = Guard::new(env.users.clone(), env.threads.blocking(), is_local);
+        let header = config.receive.tenant_header.clone();
+        let guard = Guard::new(env.users.clone(), env.threads.blocking(), is_local, header);
         let metrics = Arc::new(Metrics::default());
         let guard = Arc::new(guard.for_issuers(env.clock.clone(), &metrics));
         metrics.memory_limit.set(config.memory_bytes as i64);

@@ -12,4 +12,5 @@ pub(crate) mod prefix;
 pub mod serving;
 pub(crate) mod socket;
 mod tcp;
+pub(crate) mod tenancy;
 mod urls;

@@ -13,7 +13,7 @@ use reqwest::{Client, ClientBuilder, RequestBuilder, Response, Url};
 use super::CliError;
 use crate::client::login::Http;
 use crate::client::{cause_of, post_form};
-use crate::server::mimir::TENANT_HEADERS;
+use crate::server::tenancy::TENANT_HEADERS;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A server may search for long before the first byte.

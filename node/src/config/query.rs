@@ -270,8 +270,8 @@ pub(super) const QUERY: Section = Section {
             default: Text("false"),
             example: "true",
             help: "Also accept the paths and the tenant header of Mimir and Cortex.",
-            more: "X-Scope-OrgID, THANOS-TENANT and --receive.tenant-header then all name the \
-                   tenant of writes and queries, and must not differ.",
+            more: "X-Scope-OrgID and THANOS-TENANT then meet --query.enforce-tenancy, like \
+                   --receive.tenant-header.",
             hidden: false,
             set: |config, values| values.put(&mut config.accepts_mimir, switch),
             get: |config| vec![config.accepts_mimir.to_string()],

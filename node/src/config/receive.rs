@@ -101,7 +101,7 @@ pub(super) const RECEIVE: Section = Section {
             default: Text("THANOS-TENANT"),
             example: "X-Scope-OrgID",
             help: "HTTP header that names the tenant.",
-            more: "",
+            more: "THANOS-TENANT and X-Scope-OrgID count too, and must not name another one.",
             hidden: false,
             set: |config, values| values.put(&mut config.receive.tenant_header, header_name),
             get: |config| vec![config.receive.tenant_header.clone()],

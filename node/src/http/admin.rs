@@ -16,14 +16,16 @@ use super::overview::OverviewEdge;
 use crate::blocks::Blocks;
 use crate::config::millis;
 use crate::env::LoadedFiles;
+use crate::http::tenant::Tenancy;
 use crate::metrics::{
     FileLabels, ListenerLabels, LiveLabels, Metrics, PeerLabels, ReplicaLabels, RingLabels,
 };
 use crate::read::sources::LocalReplica;
 use crate::readiness::Readiness;
+use crate::server::tenancy::names_tenants;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::roles::residents;
-use crate::tenants::users::{Caller, Permission, Tenants};
+use crate::tenants::users::{Caller, Tenants};
 use health::ClusterView;
 
 mod bucket;
@@ -64,8 +66,8 @@ pub struct AdminEdge {
     pub node_name: String,
     /// Its ring.
     pub hashring: String,
-    /// Header that names the only tenant that a caller may see; `None` if all may be seen.
-    pub enforced_header: Option<String>,
+    /// How a request names its tenants.
+    pub(crate) tenancy: Tenancy,
 }
 
 /// Mounts health, metrics and administration.
@@ -255,12 +257,9 @@ fn failed(code: u16, text: &str) -> HttpResponse {
 }
 
 impl AdminEdge {
-    /// The header that limits this caller to one tenant. It does not limit an administrator who has
-    /// logged in.
-    pub(super) fn enforced_header(&self, request: &HttpRequest) -> Option<&str> {
-        let caller = caller_of(request);
-        let is_admin = caller.may(Permission::Admin) && !caller.name.is_empty();
-        self.enforced_header.as_deref().filter(|_| !is_admin)
+    /// Whether a request must see nothing of other tenants.
+    pub(super) fn is_confined(&self, request: &HttpRequest) -> bool {
+        self.tenancy.is_enforced_for(request) || names_tenants(request, &self.tenancy.header)
     }
 
     fn refresh_gauges(&self) {

@@ -12,12 +12,12 @@ use serde::Serialize;
 use serde_json::json;
 
 use super::guard::caller_of;
-use super::tenant::{may_choose_tenant, tenant_of};
+use super::tenant::Tenancy;
 use crate::blocks::Blocks;
 use crate::peer::reports::Reporter;
 use crate::read::TenantScope;
 use crate::server::access::Access;
-use crate::server::mimir::NamesTenants;
+use crate::server::tenancy::{BadTenant, Defect, Named, has_tenant_header};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::limits_file::Limits;
 use crate::tenants::users::{Caller, Permission, Tenants};
@@ -38,8 +38,7 @@ pub(crate) struct OverviewEdge {
     blocks: Arc<Blocks>,
     limits: Arc<Limits>,
     clock: Arc<dyn WallClock>,
-    /// As in [`super::admin::AdminEdge`].
-    enforced_header: Option<String>,
+    tenancy: Tenancy,
     slots: Arc<FairBudget>,
     jobs: jobs::DueJobs,
 }
@@ -108,11 +107,11 @@ impl OverviewEdge {
         blocks: Arc<Blocks>,
         limits: Arc<Limits>,
         clock: Arc<dyn WallClock>,
-        enforced_header: Option<String>,
+        tenancy: Tenancy,
     ) -> OverviewEdge {
         let slots = FairBudget::new(ANSWERS_MAX);
         let jobs = jobs::DueJobs::default();
-        OverviewEdge { reporter, blocks, limits, clock, enforced_header, slots, jobs }
+        OverviewEdge { reporter, blocks, limits, clock, tenancy, slots, jobs }
     }
 
     fn asked(&self, request: &HttpRequest) -> Result<Asked, Failure> {
@@ -122,38 +121,27 @@ impl OverviewEdge {
             Tenants::Some(own) if !caller.may(Permission::Admin) => TenantScope::Only(own.clone()),
             Tenants::Some(_) | Tenants::All => TenantScope::All,
         };
-        let by_header = self.tenant_in_header(request, &caller, &own)?;
-        let omission = request.extensions().get::<Access>().and_then(|it| it.omission(&own));
-        let sees_all = own == TenantScope::All && by_header.is_none();
-        let mut asked = Asked { sees_all, scope: own, caller, params, omission };
-        let by_parameter =
-            asked.get("tenant").map(TenantName::new).transpose().map_err(bad_request)?;
-        for tenant in by_header.into_iter().chain(by_parameter) {
-            asked.scope = narrowed(&asked.scope, tenant)?;
-            asked.omission = None;
-        }
-        Ok(asked)
-    }
-
-    fn tenant_in_header(
-        &self,
-        request: &HttpRequest,
-        caller: &Caller,
-        own: &TenantScope,
-    ) -> Result<Option<TenantName>, Failure> {
-        let is_exempt = caller.may(Permission::Admin) && !caller.name.is_empty();
-        let Some(header) = self.enforced_header.as_ref().filter(|_| !is_exempt) else {
-            let header = request.extensions().get::<NamesTenants>().map(|it| it.0.clone());
-            let named = header.map(|header| tenant_of(request.headers(), header.as_str()));
-            return Ok(named.transpose().map_err(bad_request)?.flatten());
-        };
-        match tenant_of(request.headers(), header).map_err(bad_request)? {
-            None if own.payer().is_none() && !may_choose_tenant(request) => {
-                let text = format!("the header {header} must name a tenant");
-                Err(Failure(StatusCode::UNAUTHORIZED, text))
+        let header = &self.tenancy.header;
+        let named = Named::of_request(request, header).map_err(|error| match error {
+            BadTenant::Parameter(Defect::OutsideHeader(_)) => {
+                Failure(StatusCode::FORBIDDEN, error.to_string())
             }
-            named => Ok(named),
+            _ => bad_request(error),
+        })?;
+        if self.tenancy.misses_header(request, &named) && own.payer().is_none() {
+            let text = format!("the header {header} must name a tenant");
+            return Err(Failure(StatusCode::UNAUTHORIZED, text));
         }
+        // The web UI filters its lists with the parameter, and still shows the nodes.
+        let sees_all = own == TenantScope::All && !has_tenant_header(request.headers(), header);
+        let Some(named) = named.tenants else {
+            let omission = request.extensions().get::<Access>().and_then(|it| it.omission(&own));
+            return Ok(Asked { sees_all, scope: own, caller, params, omission });
+        };
+        if let Some(foreign) = named.iter().find(|tenant| !own.has(tenant)) {
+            return Err(Failure(StatusCode::FORBIDDEN, format!("the request may not see {foreign}")));
+        }
+        Ok(Asked { sees_all, scope: TenantScope::Only(named), caller, params, omission: None })
     }
 
     /// Waits for a slot. Tenants take turns.
@@ -186,13 +174,6 @@ impl OverviewEdge {
             warnings: Vec::from_iter(asked.omission),
         }
     }
-}
-
-fn narrowed(scope: &TenantScope, tenant: TenantName) -> Result<TenantScope, Failure> {
-    if !scope.has(&tenant) {
-        return Err(Failure(StatusCode::FORBIDDEN, format!("the request may not see {tenant}")));
-    }
-    Ok(TenantScope::Only([tenant].into()))
 }
 
 /// The tenant of a row in a report, if the request may see it.

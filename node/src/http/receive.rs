@@ -9,12 +9,12 @@ use actix_web::{HttpRequest, HttpResponse, web};
 use proto::TenantName;
 use tokio::time::Instant;
 
-use super::guard::{caller_of, has_own_tenants};
-use super::tenant::{FORWARDED_FOR, header_text, report_ignored, tenant_of};
+use super::guard::{caller_of, writes_own_tenants};
+use super::tenant::{FORWARDED_FOR, header_text};
 use crate::metrics::Reason;
 use crate::server::counting::DURABLE;
 use crate::server::endpoints::unrouted;
-use crate::tenants::identity::Right;
+use crate::server::tenancy::Named;
 use crate::tenants::users::Tenants;
 use crate::write::outcome::{Unavailable, WriteOutcome, rejection_text};
 use crate::write::splitting::Writer;
@@ -190,9 +190,7 @@ fn check_origin(request: &HttpRequest) -> Result<(), Refusal> {
 /// The caller of a request, and the tenant that it may write as.
 pub(super) fn writer_of(ingester: &Ingester, request: &HttpRequest) -> Result<Writer, Refusal> {
     check_origin(request)?;
-    let writer = named_writer(ingester, request)?;
-    report_ignored(request, &ingester.tenant_header, &[&writer.tenant], &ingester.metrics);
-    Ok(writer)
+    named_writer(ingester, request)
 }
 
 /// The size of the body that the sender announced.
@@ -204,16 +202,17 @@ fn unnamed_tenant(ingester: &Ingester) -> Refusal {
     Refusal::Bad(format!("name one of your tenants in the header {}", ingester.tenant_header))
 }
 
-/// The tenant is the one that the header names. Without it the user's only one, or the default one.
+/// The tenant is the one that the request names, or else the user's only one, or the default one.
 fn named_writer(ingester: &Ingester, request: &HttpRequest) -> Result<Writer, Refusal> {
     let caller = caller_of(request);
-    let named = tenant_of(request.headers(), &ingester.tenant_header);
+    let named = Named::of_request(request, &ingester.tenant_header);
     let named = named.map_err(|error| Refusal::Bad(error.to_string()))?;
+    let named = named.single().map_err(|_| unnamed_tenant(ingester))?;
     let mut lacks_tenant = false;
     let mut tenant = match (named, &caller.tenants) {
         (Some(tenant), _) if caller.may_name(&tenant) => tenant,
         (Some(tenant), _) => return Err(Refusal::OtherTenant(caller.name.clone(), tenant)),
-        (None, Tenants::All) if has_own_tenants(request, Right::Write) => {
+        (None, Tenants::All) if writes_own_tenants(request) => {
             lacks_tenant = true;
             let any = ingester.splits_tenants().then(|| ingester.default_tenant.clone());
             any.ok_or_else(|| unnamed_tenant(ingester))?

@@ -13,6 +13,7 @@ use crate::actors::Services;
 use crate::blocks::Blocks;
 use crate::error::NodeError;
 use crate::http::admin::AdminEdge;
+use crate::http::tenant::Tenancy;
 use crate::http::overview::OverviewEdge;
 use crate::http::profile::ProfilerDirectory;
 use crate::http::query_api::rules::RulesApi;
@@ -119,7 +120,7 @@ impl Start {
             edges.blocks.clone(),
             self.env.limits.clone(),
             self.env.clock.clone(),
-            admin_edge.enforced_header.clone(),
+            admin_edge.tenancy.clone(),
         ));
         let profiler = web::Data::new(ProfilerDirectory(self.config.tsdb.path.join("profiler")));
         let flags = web::Data::new(query_api::status::ShownFlags::of(&self.config));
@@ -276,7 +277,7 @@ impl Start {
             hashrings_file: self.env.hashrings.clone(),
             node_name: self.config.node_name.clone(),
             hashring: self.config.hashring.clone(),
-            enforced_header: self.config.query.enforce_tenancy.then_some(header),
+            tenancy: Tenancy { header, is_enforced: self.config.query.enforce_tenancy },
         }
     }
 }

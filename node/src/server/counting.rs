@@ -8,11 +8,11 @@ use actix_web::http::Method;
 use actix_web::http::header::CONTENT_LENGTH;
 use actix_web::middleware::Next;
 use actix_web::{Error, HttpRequest};
-use proto::TenantName;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::endpoints::{RECEIVE, handler_of};
+use super::tenancy::Named;
 use crate::metrics::{CodeLabels, HandlerLabels, Metrics, RequestLabels};
 
 /// The code of a request whose client did not wait for the whole answer, as in nginx.
@@ -111,8 +111,8 @@ pub(super) async fn count<B: MessageBody>(
     let is_dropped = handler == RECEIVE && response.status().is_client_error();
     if is_dropped && !response.headers().contains_key(DURABLE) && has_samples(response.request()) {
         count.metrics.requests_dropped.get_or_create(&CodeLabels { code }).inc();
-        let named = tenant_header.and_then(|name| response.request().headers().get(&*name));
-        let tenant = named.and_then(|value| TenantName::new(value.to_str().ok()?).ok());
+        let named = tenant_header.and_then(|own| Named::of_request(response.request(), &own).ok());
+        let tenant = named.and_then(|named| named.single().ok().flatten());
         if let Some(tenant) = tenant.filter(|_| [401, 403, 404].contains(&code)) {
             count.metrics.count_unchecked_write(&tenant, code);
         }

@@ -5,6 +5,7 @@ use actix_web::http::{Method, Uri};
 use actix_web::{HttpRequest, HttpResponse};
 use otlp::Encoding;
 
+use super::tenancy::{Named, has_tenant_header, names_tenants};
 use crate::tenants::users::{Caller, Permission, Tenants};
 
 /// The handler of writes in metrics.
@@ -162,6 +163,30 @@ const DESTRUCTIVE: &[&str] = &[
     "ring/*",
     "ring/*/accept-loss",
 ];
+
+/// The routes of the cluster that leave out all other tenants if a request names some.
+const CONFINABLE: &[&str] = &["/api/v1/granary/status", "/api/v1/granary/ring", "/api/v1/stores"];
+/// The routes whose parameter `tenant` is their subject, and no restriction.
+const ABOUT_A_TENANT: &[&str] = &[
+    "/api/v1/granary/bucket",
+    "/api/v1/granary/bucket/adopt",
+    "/api/v1/granary/bucket/trash/keep",
+];
+
+/// Whether a request names tenants, although its route shows or changes the whole cluster.
+pub(super) fn ignores_named_tenants(request: &HttpRequest, need: Need, own: &str) -> bool {
+    let path = request.match_info().as_str();
+    let is_of_cluster = matches!(need, Need::Cluster | Need::Admin | Need::AdminOfAll);
+    if !is_of_cluster || CONFINABLE.contains(&path) || !is_routed(request) {
+        return false;
+    }
+    if !ABOUT_A_TENANT.contains(&path) {
+        return names_tenants(request, own);
+    }
+    // An import looks up its own tenant, also through a proxy that sets the header.
+    let is_lookup = request.method() == Method::GET && Named::of_request(request, own).is_ok();
+    has_tenant_header(request.headers(), own) && !is_lookup
+}
 
 impl Need {
     pub(super) fn of(path: &str) -> Need {

@@ -23,9 +23,11 @@ use serde_json::json;
 use tokio::time::{Duration, Instant};
 
 use super::access::{Access, Wanted, decide, nobody};
-use super::endpoints::{Need, applies_selectors, is_routed, not_found, write_refusal};
+use super::endpoints::{
+    Need, applies_selectors, ignores_named_tenants, is_routed, not_found, write_refusal,
+};
 use crate::metrics::Metrics;
-use crate::tenants::identity::{Identity, Right};
+use crate::tenants::identity::Identity;
 use crate::tenants::issuers::TokenError;
 use crate::tenants::issuers::login::SESSION_CREDENTIAL;
 use crate::tenants::label_policy::{LabelPolicy, POLICY_HEADER};
@@ -33,7 +35,7 @@ use crate::tenants::users::{Busy, Caller, Credentials, Users};
 
 pub(crate) const SESSION_COOKIE: &str = "granary_session";
 /// Grafana forwards the ID token of its user in this header, beside the access token.
-const ID_TOKEN_HEADER: &str = "x-id-token";
+pub(crate) const ID_TOKEN_HEADER: &str = "x-id-token";
 /// The web UI sets this header. It offers its own login, so browsers must not ask for a password.
 const UI_HEADER: &str = "x-granary-ui";
 /// Least time between two log lines about failed logins.
@@ -54,6 +56,16 @@ pub(crate) enum Refusal {
          identity"
     )]
     TwoIdentities,
+    #[error(
+        "the request has an ID token in X-ID-Token, but no issuer of this node's --http.config \
+         accepts people: add one, or turn off Forward OAuth identity in Grafana's data source"
+    )]
+    UncheckedIdToken,
+    #[error(
+        "this endpoint is about the whole cluster: remove the tenant header and the parameter \
+         tenant from the request"
+    )]
+    NamedTenant,
     #[error("user {0} may not {1}")]
     Forbidden(String, &'static str),
     #[error("pages of other sites may not change anything here")]
@@ -71,10 +83,11 @@ impl Refusal {
     pub(crate) fn status(&self) -> u16 {
         match self {
             Refusal::Policy(_) | Refusal::TwoIdentities => 400,
-            Refusal::Unknown | Refusal::Token(TokenError::Invalid(_) | TokenError::Outdated(_)) => {
-                401
-            }
+            Refusal::Unknown
+            | Refusal::UncheckedIdToken
+            | Refusal::Token(TokenError::Invalid(_) | TokenError::Outdated(_)) => 401,
             Refusal::Forbidden(..)
+            | Refusal::NamedTenant
             | Refusal::Token(TokenError::Forbidden(_))
             | Refusal::OtherSite
             | Refusal::Host(_) => 403,
@@ -150,6 +163,7 @@ pub struct Guard {
     /// Whether the node is for this machine only: then a page must not reach it by a name that
     /// somebody else chose for its address.
     pub is_local: bool,
+    tenant_header: String,
     /// When a refusal was last logged, and one that is retried. Else the first would hide these.
     told: Mutex<[Option<Instant>; 2]>,
     anyone: Arc<Identity>,
@@ -167,12 +181,13 @@ impl std::fmt::Debug for Guard {
 
 impl Guard {
     /// A guard that asks these users for credentials, if there are any.
-    pub fn new(users: Arc<Users>, blocking: Blocking, is_local: bool) -> Guard {
+    pub fn new(users: Arc<Users>, blocking: Blocking, is_local: bool, tenant_header: String) -> Guard {
         let anyone = Arc::new(Identity::anyone());
         Guard {
             users,
             blocking,
             is_local,
+            tenant_header,
             told: Mutex::default(),
             anyone,
             clock: None,
@@ -272,7 +287,11 @@ impl Guard {
             is_get: request.method() == Method::GET,
             applies_selectors: need == Need::Read && applies_selectors(request.path()),
         };
-        self.access(shown, wanted).await
+        let access = self.access(shown, wanted).await?;
+        if ignores_named_tenants(request.request(), need, &self.tenant_header) {
+            return Err(Refusal::NamedTenant);
+        }
+        Ok(access)
     }
 
     /// What a request of any protocol may do.
@@ -285,17 +304,24 @@ impl Guard {
     }
 
     async fn decide(&self, shown: &Shown<'_>, wanted: Wanted) -> Result<Access, Refusal> {
+        let is_forwarded = !shown.id_tokens.is_empty() && wanted.need != Need::Nothing;
+        // The credentials beside it may have more tenants than the person.
+        if is_forwarded && !self.users.issuers().knows_people() {
+            return Err(Refusal::UncheckedIdToken);
+        }
         let identity = if self.users.is_empty() {
             self.anyone.clone()
         } else if wanted.need == Need::Nothing {
             Arc::new(Identity::stranger())
+        } else if is_forwarded {
+            self.forwarded_person(shown).await?
         } else {
             self.log_in(shown).await?
         };
         let policies = if wanted.concerns_series() { &shown.policies[..] } else { &[] };
         let sent = LabelPolicy::of_header(policies).map_err(Refusal::Policy)?;
         let is_person = identity.credential == SESSION_CREDENTIAL
-            || identity.is_of_issuer() && self.is_forwarded(shown);
+            || identity.is_of_issuer() && is_forwarded;
         decide(identity.clone(), wanted, sent, is_person).map_err(|what| {
             let what = match identity.grants() {
                 [] => "do anything: no rule of its issuer matches; see `granary whoami`",
@@ -305,14 +331,7 @@ impl Guard {
         })
     }
 
-    fn is_forwarded(&self, shown: &Shown<'_>) -> bool {
-        !shown.id_tokens.is_empty() && self.users.issuers().knows_people()
-    }
-
     async fn log_in(&self, shown: &Shown<'_>) -> Result<Arc<Identity>, Refusal> {
-        if self.is_forwarded(shown) {
-            return self.forwarded_person(shown).await;
-        }
         let credentials = match shown.authorizations[..] {
             [] => match shown.session.filter(|_| self.users.issuers().login().is_some()) {
                 Some(session) => Some(Credentials::Token(session.to_owned())),
@@ -434,9 +453,9 @@ pub fn caller_of(request: &HttpRequest) -> Arc<Caller> {
     caller.unwrap_or_else(|| Arc::new(nobody()))
 }
 
-/// See [`Identity::has_own_tenants`].
-pub(crate) fn has_own_tenants(request: &HttpRequest, right: Right) -> bool {
-    request.extensions().get::<Access>().is_some_and(|it| it.identity.has_own_tenants(right))
+/// See [`Identity::writes_own_tenants`].
+pub(crate) fn writes_own_tenants(request: &HttpRequest) -> bool {
+    request.extensions().get::<Access>().is_some_and(|it| it.identity.writes_own_tenants())
 }
 
 /// The names and values of cookies. Those of other programs on this host need not be ASCII.

@@ -2,21 +2,17 @@
 
 use std::collections::BTreeSet;
 
+use actix_web::Error;
 use actix_web::body::MessageBody;
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::header::{HeaderMap, HeaderName};
 use actix_web::middleware::Next;
-use actix_web::{Error, HttpMessage};
 
 use super::endpoints::Need;
 use super::prefix::reroute;
+use super::tenancy::TENANT_HEADERS;
 
-/// The headers in which the clients of Mimir and of Thanos name their tenant.
-pub(crate) const TENANT_HEADERS: [&str; 2] = ["X-Scope-OrgID", "THANOS-TENANT"];
 const PREFIXES: [&str; 2] = ["/prometheus", "/api/prom"];
-
-/// In the extensions of a request whose tenant header always counts, as in Mimir.
-pub(crate) struct NamesTenants(pub HeaderName);
 
 /// `header` is that of `--receive.tenant-header`, if the flag is set.
 pub(super) async fn translate<B: MessageBody>(
@@ -26,7 +22,6 @@ pub(super) async fn translate<B: MessageBody>(
 ) -> Result<ServiceResponse<B>, Error> {
     if let Some(header) = header {
         join_headers(request.headers_mut(), &header);
-        request.extensions_mut().insert(NamesTenants(header));
         // Routes match the decoded path.
         let is_allowed = path_for(request.match_info().as_str()).is_some();
         if let Some(path) = path_for(request.path()).filter(|_| is_allowed) {
@@ -36,8 +31,8 @@ pub(super) async fn translate<B: MessageBody>(
     next.call(request).await
 }
 
-/// Moves all tenant headers into one. If they differ it is there twice, which is refused: a client
-/// must not get around a proxy that sets only one of them.
+/// Moves all tenant headers into the configured one, so that each meets `--query.enforce-tenancy`.
+/// If they differ it is there twice, which is refused.
 fn join_headers(headers: &mut HeaderMap, header: &HeaderName) {
     let names = TENANT_HEADERS.into_iter().chain([header.as_str()]);
     let values = BTreeSet::from_iter(names.flat_map(|name| headers.remove(name)));

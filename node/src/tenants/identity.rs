@@ -219,14 +219,10 @@ impl Identity {
         self.restricted.as_ref()
     }
 
-    /// Whether a grant of this right names tenants or has selectors. The header that names a tenant
-    /// then counts as for any such user, even if another grant has all tenants.
-    pub(crate) fn has_own_tenants(&self, right: Right) -> bool {
-        // People share a data source, and its header must mean the same for all of them.
-        if right == Right::Read && self.is_of_issuer() {
-            return true;
-        }
-        let mut giving = self.grants.iter().filter(|grant| grant.rights.contains(&right));
+    /// Whether a grant to write names tenants. A write must then name one, as for any such user,
+    /// even if another grant has all tenants.
+    pub(crate) fn writes_own_tenants(&self) -> bool {
+        let mut giving = self.grants.iter().filter(|grant| grant.rights.contains(&Right::Write));
         giving.any(|grant| grant.tenants != TenantScope::All || grant.is_restricted())
     }
 

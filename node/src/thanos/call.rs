@@ -23,6 +23,7 @@ use crate::read::{
     RunningQuery, TenantScope,
 };
 use crate::server::access::Access;
+use crate::server::tenancy::{BadTenant, Named, named_tenants};
 use crate::tenants::users::{Caller, Tenants};
 use crate::tracking::Origin;
 
@@ -88,8 +89,8 @@ impl StoreApi {
     }
 
     fn names_tenant<T>(&self, request: &Request<T>) -> bool {
-        self.querier.parts.settings.enforce_tenancy
-            && request.metadata().get(TENANT_KEY).is_some_and(|it| !it.is_empty())
+        let is_enforced = self.querier.parts.settings.enforce_tenancy;
+        named_by(request.metadata(), is_enforced).is_ok_and(|named| named.tenants.is_some())
     }
 }
 
@@ -99,8 +100,20 @@ pub(super) fn reach_of(is_for_granary: bool) -> EndpointReach {
     if is_for_granary { EndpointReach::All } else { EndpointReach::Nowhere }
 }
 
-/// Stock queriers always name a tenant, `default-tenant` if their client named none. So the name
-/// counts only if tenancy is enforced.
+/// Stock queriers send `default-tenant` if their client named none, so that name counts only if
+/// tenancy is enforced.
+fn named_by(metadata: &MetadataMap, is_enforced: bool) -> Result<Named, BadTenant> {
+    let values_of = |key: &str| {
+        // Each querier on the way adds the key again.
+        let mut values = BTreeSet::from_iter(metadata.get_all(key).iter().map(|it| it.to_str().ok()));
+        if key == TENANT_KEY && !is_enforced {
+            values.retain(|value| *value != Some(TenantName::default().as_str()));
+        }
+        values
+    };
+    named_tenants(TENANT_KEY, values_of, None::<&str>)
+}
+
 fn scope_of(
     caller: &Caller,
     metadata: &MetadataMap,
@@ -110,23 +123,14 @@ fn scope_of(
         Tenants::All => TenantScope::All,
         Tenants::Some(own) => TenantScope::Only(own.clone()),
     };
-    if !is_enforced {
-        return Ok(own);
+    let named = named_by(metadata, is_enforced);
+    let named = named.map_err(|error| Status::invalid_argument(error.to_string()))?;
+    if is_enforced && !named.has_own_header && own.payer().is_none() {
+        return Err(Status::unauthenticated(format!(
+            "the metadata {TENANT_KEY} must name the tenant (--query.enforce-tenancy)"
+        )));
     }
-    let sent: BTreeSet<_> = metadata.get_all(TENANT_KEY).iter().map(|v| v.to_str().ok()).collect();
-    let text = match Vec::from_iter(sent)[..] {
-        [] | [Some("")] if own.payer().is_some() => return Ok(own),
-        [] | [Some("")] => {
-            return Err(Status::unauthenticated(format!(
-                "the metadata {TENANT_KEY} must name the tenant (--query.enforce-tenancy)"
-            )));
-        }
-        [Some(text)] => text,
-        _ => return Err(Status::invalid_argument(format!("{TENANT_KEY} must have one value"))),
-    };
-    let named: Result<BTreeSet<_>, _> = text.split('|').map(TenantName::new).collect();
-    let named =
-        named.map_err(|error| Status::invalid_argument(format!("{TENANT_KEY}: {error}")))?;
+    let Some(named) = named.tenants else { return Ok(own) };
     match named.iter().find(|tenant| !caller.may_name(tenant)) {
         Some(foreign) => {
             Err(Status::permission_denied(format!("user {} may not read {foreign}", caller.name)))
@@ -261,9 +265,12 @@ mod tests {
     }
 
     #[test]
-    fn the_named_tenant_counts_only_if_tenancy_is_enforced() {
+    fn a_named_tenant_counts_unless_it_is_the_default_of_thanos() {
         for (own, sent, is_enforced, expected) in [
             ("a b", &["default-tenant"][..], false, Ok("a b")),
+            ("a b", &["default-tenant"], true, Err(Code::PermissionDenied)),
+            ("a b", &["a"], false, Ok("a")),
+            ("a b", &["c"], false, Err(Code::PermissionDenied)),
             ("a b", &["a"], true, Ok("a")),
             ("a b", &["a", "a"], true, Ok("a")),
             ("a b c", &["a|c"], true, Ok("a c")),

@@ -20,7 +20,7 @@ use super::call::{Incomplete, refused};
 use crate::env::Origin;
 use crate::metrics::{HandlerLabels, Metrics};
 use crate::server::access::{Access, Wanted};
-use crate::server::guard::{Guard, Refusal, Shown};
+use crate::server::guard::{Guard, ID_TOKEN_HEADER, Refusal, Shown};
 use crate::tenants::label_policy::POLICY_HEADER;
 
 /// Time limit for the body of a call.
@@ -78,9 +78,9 @@ impl Gate {
 
     async fn log_in(&self, head: &Parts, applies_selectors: bool) -> Result<Access, Status> {
         let Origin { address, certificate } = head.extensions.get().cloned().unwrap_or_default();
-        let [authorizations, policies] = ["authorization", POLICY_HEADER]
+        let [authorizations, policies, id_tokens] = ["authorization", POLICY_HEADER, ID_TOKEN_HEADER]
             .map(|name| head.headers.get_all(name).iter().map(|it| it.to_str().ok()).collect());
-        let shown = Shown { authorizations, policies, certificate, ..Shown::default() };
+        let shown = Shown { authorizations, policies, certificate, id_tokens, session: None };
         self.guard.access(shown, Wanted::read(applies_selectors)).await.map_err(|refusal| {
             self.guard.tell(address, head.uri.path(), &refusal);
             match refusal.status() {

@@ -32,6 +32,7 @@ mod limits;
 mod lose_disks;
 mod meaning;
 mod minio;
+mod named_tenants;
 mod on_call;
 mod other_bucket;
 mod otlp;

@@ -42,7 +42,7 @@ pub(super) fn refused(request: &HttpRequest, edge: &AdminEdge) -> BTreeMap<&'sta
     let caller = caller_of(request);
     let is_admin = caller.may(Permission::Admin)
         && caller.tenants == Tenants::All
-        && edge.enforced_header(request).is_none();
+        && !edge.is_confined(request);
     let all = last_refusals(request).into_iter();
     all.filter_map(|(file, reason)| Some((file, reason?)))
         .map(|(file, reason)| (file, if is_admin { reason } else { HIDDEN.to_owned() }))

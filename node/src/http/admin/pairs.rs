@@ -10,7 +10,7 @@ use crate::tenants::users::Tenants;
 /// They quote label values, so they name only the pairs of the caller's own tenants.
 pub(super) fn warnings(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
     let scope = match &caller_of(request).tenants {
-        _ if edge.enforced_header(request).is_some() => TenantScope::Only([].into()),
+        _ if edge.is_confined(request) => TenantScope::Only([].into()),
         Tenants::All => TenantScope::All,
         Tenants::Some(own) => TenantScope::Only(own.clone()),
     };

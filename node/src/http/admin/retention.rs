@@ -25,7 +25,7 @@ const SEARCH_TIME_MAX: Duration = Duration::from_secs(1);
 const RECENT_MS: i64 = 3_600_000;
 
 pub(super) fn warnings(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
-    let names_tenants = edge.enforced_header(request).is_none();
+    let names_tenants = !edge.is_confined(request);
     let of_blocks = match edge.blocks.compactor() {
         Some(compactor) => compactor.retention_warnings(names_tenants),
         None => Vec::from_iter(edge.blocks.shortened_on_disk().map(|it| it.warning())),
@@ -35,7 +35,7 @@ pub(super) fn warnings(request: &HttpRequest, edge: &AdminEdge) -> Vec<String> {
 
 /// Selectors have the names of a tenant's metrics, which the administrator of another must not see.
 fn sees_rules(request: &HttpRequest, edge: &AdminEdge) -> bool {
-    edge.enforced_header(request).is_none() && caller_of(request).tenants == Tenants::All
+    !edge.is_confined(request) && caller_of(request).tenants == Tenants::All
 }
 
 /// With a typo in its selector, a rule that should keep series leaves them to a shorter one.

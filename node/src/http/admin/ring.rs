@@ -51,7 +51,7 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
             }),
         });
         let nodes: Vec<RingNode> = nodes.collect();
-        let sees_tenants = edge.enforced_header(&request).is_none();
+        let sees_tenants = !edge.is_confined(&request);
         let tenants = if sees_tenants { state.hard_tenants(&ring.name) } else { Vec::new() };
         let globs = if sees_tenants { state.tenant_globs(&ring.name) } else { Vec::new() };
         let shards: Vec<Vec<String>> =
@@ -175,7 +175,7 @@ pub async fn accept_loss(
 pub(super) fn refusal(request: &HttpRequest, edge: &AdminEdge) -> Option<HttpResponse> {
     let text = "with --query.enforce-tenancy only a user with the permission admin may change the \
                 cluster: see --http.config";
-    edge.enforced_header(request).is_some().then(|| failed(403, text))
+    edge.tenancy.is_enforced_for(request).then(|| failed(403, text))
 }
 
 async fn change(

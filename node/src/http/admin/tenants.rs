@@ -13,7 +13,7 @@ use storage::head::TenantStats;
 use tokio::time::timeout;
 
 use super::{AdminEdge, caller_of, deletion, failed};
-use crate::http::tenant::{may_choose_tenant, tenant_of};
+use crate::server::tenancy::Named;
 use crate::peer::client::client_of;
 use crate::tenants::roles::{PlacementRow, Role};
 use crate::tenants::users::Permission;
@@ -43,22 +43,23 @@ pub(super) struct TenantRow {
 }
 
 pub(super) async fn list(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
-    let only = match edge.enforced_header(&request) {
-        None => None,
-        Some(header) => match tenant_of(request.headers(), header) {
-            Ok(Some(tenant)) => Some(tenant),
-            Ok(None) if may_choose_tenant(&request) => None,
-            Ok(None) => return failed(401, &format!("the header {header} must name a tenant")),
-            Err(error) => return failed(400, &error.to_string()),
-        },
+    let header = &edge.tenancy.header;
+    let only = match Named::of_request(&request, header) {
+        Ok(named) if edge.tenancy.misses_header(&request, &named) => {
+            return failed(401, &format!("the header {header} must name a tenant"));
+        }
+        Ok(named) => named.tenants,
+        Err(error) => return failed(400, &error.to_string()),
     };
     match edge.tenant_rows().await {
         Ok(mut rows) => {
             let caller = caller_of(&request);
             let sees_all = caller.may(Permission::Admin);
             rows.retain(|row| {
-                let is_own = TenantName::new(&row.tenant).is_ok_and(|t| caller.may_name(&t));
-                let is_asked = only.as_ref().is_none_or(|tenant| tenant.as_str() == row.tenant);
+                let tenant = TenantName::new(&row.tenant).ok();
+                let is_own = tenant.as_ref().is_some_and(|it| caller.may_name(it));
+                let is_asked =
+                    only.as_ref().is_none_or(|only| tenant.is_some_and(|it| only.contains(&it)));
                 (sees_all || is_own) && is_asked
             });
             HttpResponse::Ok().json(rows)

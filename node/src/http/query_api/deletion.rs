@@ -18,11 +18,12 @@ use super::reply::{ApiError, found, respond};
 use crate::blocks::permit::DeleteSeries;
 use crate::http::admin::AdminEdge;
 use crate::http::guard::caller_of;
-use crate::http::tenant::{may_choose_tenant, tenants_of};
+use crate::http::tenant::may_choose_tenant;
 use crate::read::TenantScope;
 use crate::read::sources::TimeRange;
 use crate::read::{EndpointReach, ReaderKind};
 use crate::server::endpoints::DELETION_PATHS;
+use crate::server::tenancy::Named;
 use crate::tenants::users::Tenants;
 
 mod correction;
@@ -120,26 +121,16 @@ impl<'a> Call<'a> {
     /// The tenants that the request names, or else all of its user.
     fn scope(&self) -> Result<TenantScope, ApiError> {
         let parts = self.api.parts();
-        let header = &parts.tenant_header;
-        let by_header = tenants_of(self.request.headers(), header);
-        let by_header = by_header.map_err(|error| ApiError::bad_data(error.to_string()))?;
-        let asked = self.params.get("tenant").map(TenantName::new).transpose();
-        let asked = asked.map_err(|error| invalid("tenant", &error.to_string()))?;
+        let Named { tenants: named, has_own_header } = self.api.named(self.request, &self.params)?;
         let caller = caller_of(self.request);
         let has_one = matches!(&caller.tenants, Tenants::Some(own) if own.len() == 1);
-        let is_trusted =
-            has_one || self.edge.enforced_header.is_none() || may_choose_tenant(self.request);
-        let named = match (by_header, asked) {
-            (Some(named), Some(asked)) if !named.contains(&asked) => {
-                return Err(invalid("tenant", &format!("the header {header} names another one")));
-            }
-            (None, _) if !is_trusted => {
-                let text =
-                    format!("the header {header} must name the tenant (--query.enforce-tenancy)");
-                return Err(ApiError::unauthorized(text));
-            }
-            (named, asked) => asked.map(|asked| [asked].into()).or(named),
-        };
+        let is_trusted = has_one || has_own_header || may_choose_tenant(self.request);
+        if parts.settings.enforce_tenancy && !is_trusted {
+            return Err(ApiError::unauthorized(format!(
+                "the header {} must name the tenant (--query.enforce-tenancy)",
+                parts.tenant_header
+            )));
+        }
         if let Some(foreign) = named.iter().flatten().find(|tenant| !caller.may_name(tenant)) {
             let user = &caller.name;
             return Err(ApiError::forbidden(format!(

@@ -5,22 +5,17 @@ use std::time::Duration;
 
 use actix_web::http::header::HeaderName;
 use actix_web::{HttpMessage, HttpRequest};
-use proto::TenantName;
 
 use super::QueryApi;
 use super::params::{Params, invalid};
 use super::reply::ApiError;
-use crate::http::guard::{caller_of, has_own_tenants};
-use crate::http::tenant::{
-    FORWARDED_FOR, header_text, may_choose_tenant, report_ignored, tenants_of,
-};
+use crate::http::guard::caller_of;
+use crate::http::tenant::{FORWARDED_FOR, header_text, may_choose_tenant};
 use crate::read::{QueryOptions, ReaderKind, TenantScope};
 use crate::server::access::Access;
 use crate::server::endpoints::handler_of;
 use crate::server::guard::RefusesPartial;
-use crate::server::mimir::NamesTenants;
-use crate::tenants::identity::Right;
-use crate::tenants::label_policy::POLICY_HEADER;
+use crate::server::tenancy::{Named, TENANT_PARAMETER};
 use crate::tenants::users::{Caller, Permission, Tenants};
 use crate::tracking::{Behind, Origin};
 
@@ -57,10 +52,7 @@ impl QueryApi {
         if params.all("storeMatch[]").next().is_some() {
             return Err(invalid("storeMatch[]", "granary chooses the stores of a query itself"));
         }
-        let scope = self.scope(request, params);
-        let used: Vec<&TenantName> = scope.iter().flat_map(|(scope, _)| scope.named()).collect();
-        report_ignored(request, &self.parts().tenant_header, &used, &self.parts().metrics);
-        let (scope, is_named) = scope?;
+        let (scope, is_named) = self.scope(request, params)?;
         let mut options = self.querier.options(scope);
         let mut omission = None;
         if let Some(access) = request.extensions().get::<Access>() {
@@ -106,13 +98,6 @@ impl QueryApi {
         params: &Params,
         reader: ReaderKind,
     ) -> Result<(QueryOptions, bool), ApiError> {
-        // A scrape configuration has its parameters as lists.
-        if params.all("tenant").nth(1).is_some() {
-            return Err(invalid(
-                "tenant",
-                "give it once; for several tenants, match on their label",
-            ));
-        }
         let mut options = self.options(request, params)?;
         options.partial_response = false;
         options.reader = reader;
@@ -125,38 +110,22 @@ impl QueryApi {
         Ok((options, hides_tenant))
     }
 
-    /// The tenants that the request names and `true`, or all of its user. The parameter `tenant`
-    /// can only narrow the header.
+    pub(super) fn named(&self, request: &HttpRequest, params: &Params) -> Result<Named, ApiError> {
+        Named::of(request.headers(), &self.parts().tenant_header, params.all(TENANT_PARAMETER))
+            .map_err(|error| ApiError::bad_data(error.to_string()))
+    }
+
+    /// The tenants that the request names and `true`, or all of its user.
     fn scope(
         &self,
         request: &HttpRequest,
         params: &Params,
     ) -> Result<(TenantScope, bool), ApiError> {
         let caller = caller_of(request);
-        let asked = params.get("tenant").map(TenantName::new).transpose();
-        let asked = asked.map_err(|error| invalid("tenant", &error.to_string()))?;
-        let is_enforced = self.parts().settings.enforce_tenancy;
-        let header = self.parts().tenant_header.as_str();
-        let is_limited = caller.tenants != Tenants::All
-            || has_own_tenants(request, Right::Read)
-            || request.extensions().contains::<NamesTenants>()
-            || request.headers().contains_key(POLICY_HEADER);
-        let by_header = if is_enforced || is_limited {
-            let named = tenants_of(request.headers(), header);
-            named.map_err(|error| ApiError::bad_data(error.to_string()))?
-        } else {
-            None
-        };
-        if is_enforced && by_header.is_none() {
-            self.check_without_header(request, &caller, asked.is_some())?;
+        let Named { tenants: named, has_own_header } = self.named(request, params)?;
+        if self.parts().settings.enforce_tenancy && !has_own_header {
+            self.check_without_header(request, &caller, named.is_some())?;
         }
-        // A proxy may set the header: the parameter cannot go beyond it.
-        if let (Some(asked), Some(own)) = (&asked, &by_header)
-            && !own.contains(asked)
-        {
-            return Err(invalid("tenant", "the request may only see the tenants of its header"));
-        }
-        let named = asked.map(|asked| [asked].into()).or(by_header);
         let foreign = named.iter().flatten().find(|tenant| !caller.may_name(tenant));
         if let Some(foreign) = foreign {
             let user = &caller.name;
@@ -175,7 +144,7 @@ impl QueryApi {
         &self,
         request: &HttpRequest,
         caller: &Caller,
-        has_parameter: bool,
+        is_named: bool,
     ) -> Result<(), ApiError> {
         let header = &self.parts().tenant_header;
         let text = format!("the header {header} must name the tenant (--query.enforce-tenancy)");
@@ -189,7 +158,7 @@ impl QueryApi {
         // The page offers these for the choice.
         let lists_tenants =
             request.match_info().get("name") == Some(self.parts().tenant_label.as_str());
-        if has_parameter || lists_tenants {
+        if is_named || lists_tenants {
             return Ok(());
         }
         Err(ApiError::unauthorized(format!("choose a tenant: the parameter tenant or {text}")))

@@ -11,7 +11,6 @@ use serde_json::json;
 use super::QueryApi;
 use super::params::{Params, invalid, parse_selectors};
 use super::reply::{ApiError, found, json_body, respond, written};
-use crate::http::tenant::tenants_of;
 use crate::peer::reports::Reporter;
 use crate::read::TenantScope;
 use crate::ruler::Ruler;
@@ -91,13 +90,7 @@ impl QueryApi {
         answer: impl FnOnce(Vec<GroupStatus>, &Params) -> Result<T, ApiError> + Send + 'static,
     ) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
-        let (mut options, omission) = self.options_and_omission(request, &params)?;
-        // Mimir's clients name their tenant so. That can only narrow what the caller may see.
-        if options.scope == TenantScope::All
-            && let Ok(Some(tenants)) = tenants_of(request.headers(), "X-Scope-OrgID")
-        {
-            options.scope = TenantScope::Only(tenants);
-        }
+        let (options, omission) = self.options_and_omission(request, &params)?;
         let scope = options.scope.clone();
         let state = rules.as_ref().map(|rules| rules.reporter.cluster.state());
         let Some((rules, state)) = rules.zip(state).filter(|(rules, state)| {

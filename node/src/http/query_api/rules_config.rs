@@ -16,11 +16,11 @@ use serde_json::json;
 
 use super::QueryApi;
 use super::form::read_body;
+use super::params::Params;
 use super::reply::ApiError;
 use super::rules::RulesApi;
 use crate::config::FILE_BYTES_MAX;
 use crate::http::guard::caller_of;
-use crate::http::tenant::tenant_of;
 use crate::read::TenantScope;
 use crate::ruler::objects::is_of_object;
 use crate::server::endpoints::RULES_PATHS;
@@ -83,7 +83,6 @@ async fn handle(
     answer.await.unwrap_or_else(|error: ApiError| error.plain_response())
 }
 
-/// Mimir's clients name the tenant in its header. Where a proxy sets the usual one, that decides.
 fn tenant(request: &HttpRequest, api: &QueryApi, rules: &RulesApi) -> Result<TenantName, ApiError> {
     let caller = caller_of(request);
     let user = &caller.name;
@@ -93,17 +92,9 @@ fn tenant(request: &HttpRequest, api: &QueryApi, rules: &RulesApi) -> Result<Ten
         )));
     }
     let header = &api.parts().tenant_header;
-    let [usual, mimir] = [header.as_str(), "X-Scope-OrgID"].map(|name| {
-        tenant_of(request.headers(), name).map_err(|error| ApiError::bad_data(error.to_string()))
-    });
-    let (usual, mimir) = (usual?, mimir?);
-    if usual.is_some() && mimir.is_some() && usual != mimir {
-        return Err(ApiError::forbidden(format!(
-            "{header} and X-Scope-OrgID name different tenants"
-        )));
-    }
+    let named = api.named(request, &Params::of(request, &[])?)?;
     let is_anonymous = user.is_empty();
-    if usual.is_none() && is_anonymous && api.parts().settings.enforce_tenancy {
+    if !named.has_own_header && is_anonymous && api.parts().settings.enforce_tenancy {
         return Err(ApiError::unauthorized(format!(
             "the header {header} must name the tenant (--query.enforce-tenancy)"
         )));
@@ -112,7 +103,7 @@ fn tenant(request: &HttpRequest, api: &QueryApi, rules: &RulesApi) -> Result<Ten
         Tenants::Some(own) => own.first().filter(|_| own.len() == 1),
         Tenants::All => is_anonymous.then_some(&rules.default_tenant),
     };
-    let tenant = usual.or(mimir).or(only.cloned());
+    let tenant = named.single().map_err(ApiError::bad_data)?.or(only.cloned());
     let tenant = tenant
         .ok_or_else(|| ApiError::unauthorized("name the tenant in the header X-Scope-OrgID"))?;
     match caller.may_name(&tenant) {

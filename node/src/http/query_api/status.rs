@@ -13,6 +13,7 @@ use crate::env::Reloads;
 use crate::http::guard::caller_of;
 use crate::server::access::Access;
 use crate::server::endpoints::sees_cluster;
+use crate::server::tenancy::names_tenants;
 use crate::tenants::identity::Right;
 
 fn data(value: &Value) -> HttpResponse {
@@ -89,7 +90,8 @@ impl ShownFlags {
 pub async fn flags(request: HttpRequest, api: web::Data<QueryApi>) -> HttpResponse {
     let shown = request.app_data::<web::Data<ShownFlags>>();
     let caller = caller_of(&request);
-    let is_tenant = caller.name.is_empty() && api.parts().settings.enforce_tenancy;
+    let is_tenant = caller.name.is_empty() && api.parts().settings.enforce_tenancy
+        || names_tenants(&request, &api.parts().tenant_header);
     let is_restricted =
         request.extensions().get::<Access>().is_some_and(|it| it.restriction.has_selectors());
     match shown.filter(|_| sees_cluster(&caller) && !is_tenant && !is_restricted) {

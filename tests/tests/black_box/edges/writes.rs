@@ -3,7 +3,6 @@
 use proto::record::{MetadataEntry, MetricType};
 use proto::remote_write::RequestWriter;
 use tests::ClusterPlan;
-use tests::query::instant;
 
 use super::*;
 use crate::bad_input::{field, post, raw_labels, request, sample, stored};
@@ -53,22 +52,3 @@ fn the_first_line_of_a_400_names_metric_and_reason() {
     }
 }
 
-#[test]
-fn an_empty_header_is_the_default_tenant_and_that_of_mimir_is_reported() {
-    let cluster = ClusterPlan::of(1).start();
-    let node = &cluster.nodes[0];
-    for headers in [
-        &[(write::TENANT_HEADER, "")][..],
-        &[("X-Scope-OrgID", "a")],
-        &[("X-Scope-OrgID", "b")],
-        &[("X-Scope-OrgID", "c"), (write::TENANT_HEADER, "c")],
-    ] {
-        assert_eq!(write_with(node, "/api/v1/push", headers).status, 204, "{headers:?}");
-    }
-    let found = instant(node.at.http, "up", Some(now_ms())).expect("an answer");
-    assert_eq!(found.by_label("tenant_id").keys().collect::<Vec<_>>(), ["c", "default-tenant"]);
-    assert_eq!(ask(node.at.http, "GET", "/api/v1/labels", &[("X-Scope-OrgID", "a")]).status, 200);
-    wait_metric(node, "granary_http_ignored_tenant_headers_total{handler=\"receive\"} 2");
-    wait_metric(node, "granary_http_ignored_tenant_headers_total{handler=\"labels\"} 1");
-    assert_eq!(node.log_text().matches("X-Scope-OrgID is ignored").count(), 1);
-}

@@ -154,7 +154,10 @@ async fn each_user_gets_only_its_tenants_from_each_call() {
     for (user, metadata, expected) in [
         ("all", &stock[..], Ok(ALL)),
         ("two", &stock, Ok("team-a team-b")),
-        ("one", &[("thanos-tenant", "team-b")], Ok("team-a")),
+        ("all", &[("thanos-tenant", "team-b")], Ok("team-b")),
+        ("two", &[stock[0], ("x-scope-orgid", "team-b")], Ok("team-b")),
+        ("one", &[("thanos-tenant", "team-b")], Err(Code::PermissionDenied)),
+        ("all", &[("x-id-token", "of.a.person")], Err(Code::Unauthenticated)),
         ("", &[("authorization", "Bearer secret")], Ok("team-c")),
         ("all", &[("authorization", "Bearer wrong")], Err(Code::Unauthenticated)),
         ("", &stock, Err(Code::Unauthenticated)),
