@@ -23,7 +23,7 @@ mod lookups;
 
 mod facade;
 
-pub(crate) use context::{Across, EndpointReach, Notice, ReaderKind, Staged, notices};
+pub(crate) use context::{Across, EndpointReach, LabelRules, Notice, ReaderKind, Staged, notices};
 pub use context::{Admission, QuerySlot, ReadError, Sources, TenantScope, admission, scope};
 pub use evaluation::{Querier, QuerierError, QueryOptions, QueryParts, RunningQuery, queryable};
 pub(crate) use evaluation::{ResultCache, distributed, late, past, rule_queries};

@@ -47,7 +47,7 @@ def install(release: Release) -> None:
     assert {node["zone"] for ring in rings for node in ring["nodes"]} == {cluster.FIRST_ZONE}
     assert release.admin("bucket")["bucket"]["error"] is None
     assert release.by_tenant("min by (tenant_id) (up)") == dict.fromkeys(TENANTS, 1)
-    assert release.by_tenant("count by (tenant_id) (up)", "tenant-a-token") == {"a": 1}
+    assert release.by_tenant("count by (tenant_id) (up)", "tenant-a-token") == {"": 1}
     check_alerts(release)
     check_requests(release)
 

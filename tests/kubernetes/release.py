@@ -113,7 +113,7 @@ class Release:
         answer = self.ask(self.address(), promql, token)
         assert "warnings" not in answer, answer["warnings"]
         rows = answer["data"]["result"]
-        return {row["metric"]["tenant_id"]: float(row["value"][1]) for row in rows}
+        return {row["metric"].get("tenant_id", ""): float(row["value"][1]) for row in rows}
 
     def routes(self) -> dict[str, str]:
         return {entry["tenant"]: entry["hashring"] for entry in self.admin("tenants")}

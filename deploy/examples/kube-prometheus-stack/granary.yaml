@@ -4,9 +4,6 @@ bucket:
 minDomains: 3
 tenants: [cluster]
 
-# Dashboards get the same labels as from Prometheus, without tenant_id.
-extraArgs: [--query.omit-tenant-label]
-
 rules:
   # The guide enables these after the import. They are the objects that the stack selects.
   objects:

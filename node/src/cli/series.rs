@@ -63,6 +63,13 @@ pub(super) fn command() -> Command {
             tenant("Tenant of the series").required(true),
             times::argument("start", "First time to delete [default: the earliest]"),
             times::argument("end", "Last time to delete, no later than now [default: now]"),
+            Arg::new("tenant_label")
+                .long("tenant-label")
+                .value_name("BOOL")
+                .value_parser(["true", "false"])
+                .help(
+                    "Whether tenant_id in a selector is the tenant, or else a label that was sent",
+                ),
             switch(Arg::new("skip-delay").long("skip-delay"))
                 .help("Start erasing at once; the deletion cannot be undone"),
             switch(Arg::new("dry-run").long("dry-run")).help("Only show what would be deleted"),
@@ -115,7 +122,8 @@ pub(super) fn text_of(arguments: &ArgMatches, now_ms: i64) -> Result<String, Cli
 fn delete(arguments: &ArgMatches, now_ms: i64) -> Result<String, CliError> {
     let skips_delay = arguments.get_flag("skip-delay");
     let ask = || {
-        let mut question = question(arguments, "delete_series", &["SELECTOR", "tenant"])?;
+        let names = ["SELECTOR", "tenant", "tenant_label"];
+        let mut question = question(arguments, "delete_series", &names)?;
         for name in ["start", "end"] {
             let Some(text) = arguments.get_one::<String>(name) else { continue };
             // By default it ends at the node's own time, which may be behind ours.

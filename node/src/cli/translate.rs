@@ -21,7 +21,7 @@ mod pairs;
 mod wrappers;
 
 /// With these, clients and queries work as they did. A limits file cannot hold flags.
-const FLAGS: &str = "--web.mimir-compatibility --query.omit-tenant-label";
+const FLAGS: &str = "--web.mimir-compatibility";
 const SERIES: &str = "max_global_series_per_user";
 const RETENTION: &str = "compactor_blocks_retention_period";
 const RELABEL: &str = "metric_relabel_configs";

@@ -194,15 +194,18 @@ pub(super) const QUERY: Section = Section {
         Setting {
             name: "query.omit-tenant-label",
             kind: Kind::Bool,
-            default: Text("false"),
-            example: "true",
-            help: "Leave the tenant label out of queries that read one tenant.",
+            default: Computed("true, except for /federate", |_, _| Ok(())),
+            example: "false",
+            help: "Leave the tenant label out of queries that read one tenant, and out of the \
+                   series of default-tenant.",
             more: "Series then have the labels that they were sent with, as in Prometheus and \
-                   Mimir. Queries over several or all tenants keep the label, and so does the \
-                   StoreAPI. The parameter tenant_label overrides this flag.",
+                   Mimir. The StoreAPI always has the label. The parameter tenant_label overrides \
+                   this flag.",
             hidden: false,
-            set: |config, values| values.put(&mut config.omits_tenant_label, switch),
-            get: |config| vec![config.omits_tenant_label.to_string()],
+            set: |config, values| {
+                values.put(&mut config.omits_tenant_label, |text| switch(text).map(Some))
+            },
+            get: |config| Vec::from_iter(config.omits_tenant_label.map(|it| it.to_string())),
         },
         Setting {
             name: "query-frontend.log-queries-longer-than",

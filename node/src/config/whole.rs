@@ -26,7 +26,7 @@ pub struct Config {
     /// Whether other nodes evaluate parts of large queries.
     pub distributes_queries: bool,
     /// Whether queries of one tenant leave out the tenant label.
-    pub omits_tenant_label: bool,
+    pub omits_tenant_label: Option<bool>,
     /// Whether even small queries are evaluated in pieces, for tests.
     pub splits_all_queries: bool,
     /// Whether merges on the disk write packed blocks.
@@ -73,7 +73,7 @@ impl Config {
             node: NodeConfig::unset(),
             thanos_labels: BTreeMap::new(),
             distributes_queries: false,
-            omits_tenant_label: false,
+            omits_tenant_label: None,
             splits_all_queries: false,
             packing: Packing::Off,
             heartbeat_period: None,

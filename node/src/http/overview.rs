@@ -139,7 +139,10 @@ impl OverviewEdge {
             return Ok(Asked { sees_all, scope: own, caller, params, omission });
         };
         if let Some(foreign) = named.iter().find(|tenant| !own.has(tenant)) {
-            return Err(Failure(StatusCode::FORBIDDEN, format!("the request may not see {foreign}")));
+            return Err(Failure(
+                StatusCode::FORBIDDEN,
+                format!("the request may not see {foreign}"),
+            ));
         }
         Ok(Asked { sees_all, scope: TenantScope::Only(named), caller, params, omission: None })
     }

@@ -181,7 +181,12 @@ impl std::fmt::Debug for Guard {
 
 impl Guard {
     /// A guard that asks these users for credentials, if there are any.
-    pub fn new(users: Arc<Users>, blocking: Blocking, is_local: bool, tenant_header: String) -> Guard {
+    pub fn new(
+        users: Arc<Users>,
+        blocking: Blocking,
+        is_local: bool,
+        tenant_header: String,
+    ) -> Guard {
         let anyone = Arc::new(Identity::anyone());
         Guard {
             users,
@@ -320,8 +325,8 @@ impl Guard {
         };
         let policies = if wanted.concerns_series() { &shown.policies[..] } else { &[] };
         let sent = LabelPolicy::of_header(policies).map_err(Refusal::Policy)?;
-        let is_person = identity.credential == SESSION_CREDENTIAL
-            || identity.is_of_issuer() && is_forwarded;
+        let is_person =
+            identity.credential == SESSION_CREDENTIAL || identity.is_of_issuer() && is_forwarded;
         decide(identity.clone(), wanted, sent, is_person).map_err(|what| {
             let what = match identity.grants() {
                 [] => "do anything: no rule of its issuer matches; see `granary whoami`",

@@ -105,7 +105,8 @@ pub(super) fn reach_of(is_for_granary: bool) -> EndpointReach {
 fn named_by(metadata: &MetadataMap, is_enforced: bool) -> Result<Named, BadTenant> {
     let values_of = |key: &str| {
         // Each querier on the way adds the key again.
-        let mut values = BTreeSet::from_iter(metadata.get_all(key).iter().map(|it| it.to_str().ok()));
+        let mut values =
+            BTreeSet::from_iter(metadata.get_all(key).iter().map(|it| it.to_str().ok()));
         if key == TENANT_KEY && !is_enforced {
             values.retain(|value| *value != Some(TenantName::default().as_str()));
         }

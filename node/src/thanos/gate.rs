@@ -78,8 +78,9 @@ impl Gate {
 
     async fn log_in(&self, head: &Parts, applies_selectors: bool) -> Result<Access, Status> {
         let Origin { address, certificate } = head.extensions.get().cloned().unwrap_or_default();
-        let [authorizations, policies, id_tokens] = ["authorization", POLICY_HEADER, ID_TOKEN_HEADER]
-            .map(|name| head.headers.get_all(name).iter().map(|it| it.to_str().ok()).collect());
+        let [authorizations, policies, id_tokens] =
+            ["authorization", POLICY_HEADER, ID_TOKEN_HEADER]
+                .map(|name| head.headers.get_all(name).iter().map(|it| it.to_str().ok()).collect());
         let shown = Shown { authorizations, policies, certificate, id_tokens, session: None };
         self.guard.access(shown, Wanted::read(applies_selectors)).await.map_err(|refusal| {
             self.guard.tell(address, head.uri.path(), &refusal);

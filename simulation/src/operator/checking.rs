@@ -62,7 +62,7 @@ impl Question {
             Question::Users(tenant) => ("label/user/values?limit=0".to_owned(), tenant),
         };
         let tenant = tenant.map(|tenant| format!("&tenant={tenant}")).unwrap_or_default();
-        let mut request = Request::get(format!("/api/v1/{path}{tenant}"));
+        let mut request = Request::get(format!("/api/v1/{path}{tenant}&tenant_label=true"));
         if matches!(self, Question::ServersForAlert) {
             request = request.header("FromAlert", "true");
         }

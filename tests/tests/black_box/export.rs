@@ -302,7 +302,7 @@ fn a_query_prints_a_table_json_or_csv_also_with_enforced_tenancy() {
     assert!(write::write(node.at.write, Some("a"), &series).unwrap().is_success());
     let run = |more: &[&str]| text_of(&node.ask(&[&["query", "--tenant=a"], more].concat()));
     let table = run(&["m"]).unwrap();
-    assert!(table.contains(r#"m{tenant_id="a",version="=1.10"}  20"#), "{table}");
+    assert!(table.contains(r#"m{version="=1.10"}  20"#), "{table}");
     assert!(table.starts_with("SERIES ") && table.ends_with("  2.5\n"), "{table}");
     let start = query::seconds(time_ms);
     let csv =

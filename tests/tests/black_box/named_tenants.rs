@@ -54,7 +54,10 @@ fn a_request_that_names_a_tenant_sees_and_changes_no_other() {
     let node = &cluster.nodes[0];
     assert!(send(node, "tenant=own", &[], "visible").is_success());
     assert!(send(node, "tenant=other", &[], SECRET).is_success());
-    assert!(call(node, "POST", "/api/v1/granary/tenants/other/route?hashring=default", &[]).is_success());
+    assert!(
+        call(node, "POST", "/api/v1/granary/tenants/other/route?hashring=default", &[])
+            .is_success()
+    );
     for (parameter, headers) in
         [("", &[(THANOS, "own")][..]), ("", &[(MIMIR, "own")]), ("tenant=own", &[])]
     {
@@ -85,7 +88,10 @@ fn a_request_that_names_a_tenant_sees_and_changes_no_other() {
             let refused = call(node, method, &format!("{path}?{parameter}"), headers);
             assert!(refused.status == 403 && refused.body.contains("whole cluster"), "{refused:?}");
         }
-        let path = format!("/api/v1/admin/tsdb/delete_series?match[]=up&dry_run=true{}", parameter.replace("tenant", "&tenant"));
+        let path = format!(
+            "/api/v1/admin/tsdb/delete_series?match[]=up&dry_run=true{}",
+            parameter.replace("tenant", "&tenant")
+        );
         let preview = call(node, "POST", &path, headers).body;
         assert!(preview.contains("visible") && !preview.contains(SECRET), "{preview}");
     }

@@ -9,6 +9,7 @@ use tests::query::{self, ask_by_get};
 
 mod alertmanager;
 mod api;
+mod as_queries;
 mod backfill;
 mod failover;
 mod files;

@@ -1,4 +1,5 @@
-//! With `--query.omit-tenant-label`, a request for one tenant sees its series as they were sent.
+//! A request for one tenant sees its series as they were sent, and so does any request those of the
+//! built-in tenant.
 
 use std::time::Duration;
 
@@ -50,9 +51,10 @@ fn bodies(node: &Node, parameters: &str, metric: &str) -> Vec<String> {
 #[test]
 fn the_node_that_gets_a_request_for_one_tenant_omits_the_label_everywhere() {
     let plan = ClusterPlan::of(2).flag("--receive.replication-factor=1");
-    let mut cluster = plan.flag("--debug.split-queries").flag("--web.enable-admin-api").make();
+    let mut cluster = plan.flag("--debug.split-queries").make();
     let address = ports::free();
     cluster.nodes[0].flags.push("--query.omit-tenant-label".to_owned());
+    cluster.nodes[1].flags.push("--query.omit-tenant-label=false".to_owned());
     cluster.nodes[0].flags.push(format!("--thanos.address={address}"));
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.wait_ready();
@@ -72,8 +74,8 @@ fn the_node_that_gets_a_request_for_one_tenant_omits_the_label_everywhere() {
             ("tenant=a", "sum without (job) (job:errors) or vector(0)", "=10"),
             ("tenant=a", count, "=40"),
             ("tenant=a", "count(up{tenant_id='a'}) + count(up{tenant_id=~'a|b'})", "=80"),
-            ("tenant=a", "up{tenant_id='b'} or up{tenant_id!=''}", ""),
-            ("tenant=a", "count(up{tenant_id=''})", "=40"),
+            ("tenant=a", "count(up{tenant_id=~'[a-z]+', tenant_id!=''})", "=40"),
+            ("tenant=a", "up{tenant_id='b'} or up{tenant_id=''} or up{tenant_id!~'.+'}", ""),
             ("tenant=a&tenant_label=true", count, "a=40"),
             ("", count, "a=40 b=1"),
         ] {
@@ -94,15 +96,78 @@ fn the_node_that_gets_a_request_for_one_tenant_omits_the_label_everywhere() {
     for body in bodies(with, "tenant=a", "orders") {
         assert!(body.contains("tenant_id") && !body.contains("exported_"), "{body}");
     }
-    for (form, status) in [("orders{tenant_id!='a'}", 400), ("orders&tenant_label=true", 200)] {
-        let path = "/api/v1/admin/tsdb/delete_series?tenant=a&dry_run=true";
-        let headers = &[("Content-Type", "application/x-www-form-urlencoded")];
-        let body = &format!("match[]={form}").into_bytes();
-        let request = Request { method: "PUT", path, headers, body, framing: Framing::Length };
-        let response = http::send(with.at.http, &request).unwrap();
-        assert_eq!(response.status, status, "{form}: {response:?}");
+}
+
+#[test]
+fn by_default_only_named_tenants_among_several_get_the_label() {
+    let cluster = ClusterPlan::of(2).flag("--debug.split-queries").start();
+    let node = &cluster.nodes[0];
+    let send_team = |tenant| {
+        (0..HOSTS).for_each(|host| send(node, tenant, "up", &[("host", &host.to_string())], 1.0));
+        send(node, tenant, "job:errors", &[], 10.0);
+    };
+    let ratio = "job:errors / sum by (job) (up)";
+    send_team("default-tenant");
+    assert_eq!(rows(node, "", ratio), "=0.25");
+    for body in bodies(node, "", "up") {
+        let is_federation = body.starts_with("# TYPE");
+        assert!(body.contains("host") && body.contains("tenant_id") == is_federation, "{body}");
     }
-    let deleted = with.ask(&["series", "delete", "--tenant=a", "orders{tenant_id!='b'}", "--yes"]);
-    assert!(deleted.status.success(), "{deleted:?}");
-    assert_eq!(rows(with, "tenant=a", "orders"), "b=2");
+
+    send_team("a");
+    send(node, "default-tenant", "orders", &[("tenant_id", "a")], 2.0);
+    let count = "count (up) by (tenant_id)";
+    for (parameters, text, expected) in [
+        ("tenant=a", ratio, "=0.25"),
+        ("", count, "=40 a=40"),
+        ("tenant_label=true", count, "a=40 default-tenant=40"),
+        ("", "count(up{tenant_id=~'default-.*'})", "=40"),
+        ("", "count by (tenant_id) (up{tenant_id!='default-tenant'})", "a=40"),
+        // A series cannot pose as another tenant's.
+        ("", "orders{tenant_id='a'}", ""),
+        ("", "orders{exported_tenant_id='a'}", "=2"),
+        ("tenant=default-tenant", "orders{tenant_id='a'}", "a=2"),
+    ] {
+        assert_eq!(rows(node, parameters, text), expected, "{parameters} {text}");
+    }
+    for body in bodies(node, "tenant=a", "up") {
+        let is_federation = body.starts_with("# TYPE");
+        assert!(body.contains("host") && body.contains("tenant_id") == is_federation, "{body}");
+    }
+    for (parameters, expected) in
+        [("", r#"["a"]"#), ("tenant_label=1", r#"["a","default-tenant"]"#)]
+    {
+        let path = format!("/api/v1/label/tenant_id/values?{parameters}");
+        let body = http::get(node.at.http, &path).unwrap().body;
+        assert!(body.contains(expected), "{parameters}: {body}");
+    }
+}
+
+#[test]
+fn a_deletion_says_what_its_matcher_on_the_tenant_label_means() {
+    let cluster = ClusterPlan::of(1).flag("--web.enable-admin-api").start();
+    let node = &cluster.nodes[0];
+    send(node, "a", "orders", &[], 1.0);
+    for (customer, value) in [("b", 2.0), ("c", 3.0), ("d", 4.0)] {
+        send(node, "a", "orders", &[("tenant_id", customer)], value);
+    }
+    for (selector, flags, left) in [
+        ("orders{tenant_id!='b'}", &[][..], Err("--tenant-label")),
+        ("orders{tenant_id=~'.+'}", &[], Err("--tenant-label")),
+        ("orders{exported_tenant_id=''}", &[], Err("--tenant-label")),
+        ("orders{tenant_id='b'}", &["--tenant-label=true"], Err("no series of the tenant a")),
+        ("orders{exported_tenant_id='d'}", &["--tenant-label=true"], Ok("=1 b=2 c=3")),
+        ("orders{tenant_id!='b'}", &["--tenant-label=false"], Ok("b=2")),
+        ("orders{tenant_id='a'}", &[], Ok("")),
+    ] {
+        let output =
+            node.ask(&[&["series", "delete", "--tenant=a", selector, "--yes"], flags].concat());
+        assert_eq!(output.status.success(), left.is_ok(), "{selector}: {output:?}");
+        match left {
+            Ok(left) => assert_eq!(rows(node, "tenant=a", "orders"), left, "{selector}"),
+            Err(why) => {
+                assert!(String::from_utf8_lossy(&output.stderr).contains(why), "{output:?}")
+            }
+        }
+    }
 }

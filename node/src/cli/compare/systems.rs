@@ -10,8 +10,8 @@ use crate::cli::admin::ApiResponse;
 use crate::cli::grid::printable;
 use crate::cli::remote::{Failure, Remote};
 
-pub(super) const LABEL_MATTERS: &str = "granary's tenant label changes this result: start the nodes with \
-    --query.omit-tenant-label, and query one tenant";
+pub(super) const LABEL_MATTERS: &str = "granary's tenant label changes this result: query one \
+    tenant, on nodes without --query.omit-tenant-label=false";
 
 /// The body of a response, or why the query has failed.
 type Response = Result<Vec<u8>, String>;
@@ -96,6 +96,8 @@ impl Systems {
         let times = [("start", self.times.start_ms - SETTLED_MS), ("end", self.times.end_ms)];
         let mut form = times.map(|(name, ms)| (name, (ms / 1_000).to_string())).to_vec();
         form.extend(tenant.map(|tenant| ("tenant", tenant.clone())));
+        // Otherwise the list of tenants would lack the built-in one.
+        form.extend(path.contains(TENANT_LABEL).then(|| ("tenant_label", "true".to_owned())));
         let body = remote.below(&format!("api/v1/{path}")).get(&form).await.ok()?;
         let response: ApiResponse<Option<Vec<String>>> = serde_json::from_slice(&body).ok()?;
         Some(response.data.unwrap_or_default())

@@ -13,8 +13,8 @@ use storage::head::TenantStats;
 use tokio::time::timeout;
 
 use super::{AdminEdge, caller_of, deletion, failed};
-use crate::server::tenancy::Named;
 use crate::peer::client::client_of;
+use crate::server::tenancy::Named;
 use crate::tenants::roles::{PlacementRow, Role};
 use crate::tenants::users::Permission;
 

@@ -121,7 +121,8 @@ impl<'a> Call<'a> {
     /// The tenants that the request names, or else all of its user.
     fn scope(&self) -> Result<TenantScope, ApiError> {
         let parts = self.api.parts();
-        let Named { tenants: named, has_own_header } = self.api.named(self.request, &self.params)?;
+        let Named { tenants: named, has_own_header } =
+            self.api.named(self.request, &self.params)?;
         let caller = caller_of(self.request);
         let has_one = matches!(&caller.tenants, Tenants::Some(own) if own.len() == 1);
         let is_trusted = has_one || has_own_header || may_choose_tenant(self.request);
@@ -194,20 +195,23 @@ impl<'a> Call<'a> {
         options.reader = ReaderKind::Maintenance;
         options.reach = EndpointReach::OnlyWarn;
         // A selector must delete the series that a query with it shows.
-        let omits_label =
-            !self.params.flag("tenant_label", !self.api.querier.omits_tenant_label)?;
+        let omits_by_default = self.api.querier.omits_tenant_label(ReaderKind::Query);
+        let omits_label = !self.params.flag("tenant_label", !omits_by_default)?;
+        // The later steps of a correction read its selectors as queries do by default.
+        let is_decided = match self.params.get("tenant_label") {
+            None => !omits_label,
+            Some(_) => !is_replaced || omits_label == omits_by_default,
+        };
         options.omits_tenant_label = omits_label;
         let running = self.api.querier.admit(options.clone()).await?;
         let selectors = running.parse(texts.clone(), |texts| parse_filters(&texts)).await??;
         let mut deletion = SeriesDeletion::default();
         for (text, shown) in texts.iter().zip(&selectors) {
-            preview::check_selector(
-                text,
-                shown,
-                &tenant,
-                &self.api.parts().tenant_label,
-                omits_label,
-            )?;
+            let tenant_label = &self.api.parts().tenant_label;
+            if !is_decided {
+                preview::check_one_meaning(text, shown, &tenant, tenant_label)?;
+            }
+            preview::check_selector(text, shown, &tenant, tenant_label, omits_label)?;
             deletion.matchers.extend(running.stored_matchers(shown).await?.into_iter().map(
                 |all| {
                     all.iter()

@@ -59,15 +59,8 @@ impl QueryApi {
             omission = access.omission(&options.scope).filter(|_| !is_named);
             options.restrict(&access.restriction, is_named).map_err(ApiError::forbidden)?;
         }
-        let has_one_tenant = options.scope.payer().is_some();
-        let is_omitted = self.querier.omits_tenant_label && has_one_tenant;
-        options.omits_tenant_label = !params.flag("tenant_label", !is_omitted)?;
-        if options.omits_tenant_label && !has_one_tenant {
-            return Err(invalid(
-                "tenant_label",
-                "false needs one tenant: add the parameter tenant",
-            ));
-        }
+        options.omits_tenant_label =
+            self.omits_tenant_label(params, &options, ReaderKind::Query)?;
         options.origin = Some(origin_of(request, params)?);
         options.replica_labels = self.replica_labels(params)?;
         // These clients ignore warnings.
@@ -101,13 +94,29 @@ impl QueryApi {
         let mut options = self.options(request, params)?;
         options.partial_response = false;
         options.reader = reader;
-        // Without the flag, a sent tenant label is still renamed, because scrapers rely on that.
-        // Only `granary export` gets it as it was sent.
+        options.omits_tenant_label = self.omits_tenant_label(params, &options, reader)?;
+        // If only the parameter omits the label, a sent one is still renamed, because scrapers rely
+        // on that. Only `granary export` gets it as it was sent.
         let hides_tenant = options.omits_tenant_label
-            && !self.querier.omits_tenant_label
+            && !self.querier.omits_tenant_label(reader)
             && reader != ReaderKind::Export;
         options.omits_tenant_label &= !hides_tenant;
         Ok((options, hides_tenant))
+    }
+
+    fn omits_tenant_label(
+        &self,
+        params: &Params,
+        options: &QueryOptions,
+        reader: ReaderKind,
+    ) -> Result<bool, ApiError> {
+        if !params.flag("tenant_label", true)? && options.scope.payer().is_none() {
+            let why = "false needs one tenant: add the parameter tenant";
+            return Err(invalid("tenant_label", why));
+        }
+        // With several tenants, a scraper needs the label to tell them apart.
+        let is_needed = reader == ReaderKind::Federation && options.scope.payer().is_none();
+        Ok(!params.flag("tenant_label", is_needed || !self.querier.omits_tenant_label(reader))?)
     }
 
     pub(super) fn named(&self, request: &HttpRequest, params: &Params) -> Result<Named, ApiError> {

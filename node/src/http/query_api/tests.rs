@@ -115,7 +115,7 @@ async fn get(sources: Sources, uri: &str) -> (StatusCode, Value) {
     (status, serde_json::from_str(&body).unwrap_or(Value::String(body)))
 }
 
-const COUNT: &str = "/api/v1/query?query=count(up)+by+(tenant_id)";
+const COUNT: &str = "/api/v1/query?query=count(up)+by+(tenant_id)&tenant_label=true";
 
 fn counts(body: &Value) -> Vec<(&str, &str)> {
     let result = body["data"]["result"].as_array().unwrap().iter();
@@ -189,7 +189,10 @@ async fn nothing_of_another_tenant_is_seen_when_tenancy_is_enforced() {
         uris.push(format!("/api/v1/label/tenant_id/values?match[]={selector}"));
         uris.push(format!("/api/v1/label/job/values?match[]={selector}"));
     }
-    for uri in uris {
+    let labeled = uris
+        .iter()
+        .map(|uri| format!("{uri}{}tenant_label=true", if uri.contains('?') { '&' } else { '?' }));
+    for uri in [Vec::from_iter(labeled), uris].concat() {
         let (status, body) = get_as(enforced(), &uri, Some("a")).await;
         assert_eq!(status, StatusCode::OK, "{uri}: {body}");
         assert!(!body.contains("only_b") && !body.contains("\"b\""), "{uri}: {body}");
@@ -202,7 +205,7 @@ async fn nothing_of_another_tenant_is_seen_when_tenancy_is_enforced() {
 }
 
 #[actix_web::test]
-async fn only_the_configured_header_names_the_tenant() {
+async fn only_the_configured_header_meets_enforced_tenancy() {
     let request = test::TestRequest::get().uri(COUNT).insert_header(("THANOS-TENANT", "a"));
     assert_eq!(call(enforced(), request).await.0, StatusCode::UNAUTHORIZED);
     let (status, _) = get_as(enforced(), &format!("{COUNT}&tenant=b"), Some("a")).await;

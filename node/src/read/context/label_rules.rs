@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use proto::{MatchOp, Matcher, Regexes};
+use proto::{MatchOp, Matcher, Regexes, TenantName};
 use serde::{Deserialize, Serialize};
 
-use super::{ReadError, Sources};
+use super::{ReadError, Sources, TenantScope};
 
 /// Prefixed to a tenant label that a client sent, repeatedly, until the name is unique.
 pub(crate) const EXPORTED: &str = "exported_";
@@ -25,6 +25,9 @@ pub(crate) struct LabelRules {
     /// Whether results omit the tenant. A stored tenant label then keeps its name, or is dropped if
     /// its value is the tenant's name. Only for a read of one tenant.
     pub hides_tenant: bool,
+    /// The tenant whose series get no tenant label, although matchers see it. With `hides_tenant`
+    /// that is the one tenant of the read.
+    pub unlabeled: Option<TenantName>,
     /// With `hides_tenant`, keeps a stored tenant label even if its value is the tenant's name.
     pub keeps_own_name: bool,
     /// Labels that are dropped, so that the servers of an HA pair merge.
@@ -41,6 +44,23 @@ impl LabelRules {
     pub(crate) fn of(tenant_label: String, replica_labels: Vec<String>, sources: &Sources) -> Self {
         let external_labels = sources.local.external_labels();
         LabelRules { tenant_label, replica_labels, external_labels, ..LabelRules::default() }
+    }
+
+    /// Omits the tenant label: for the one tenant of `scope`, or else for the built-in tenant.
+    pub(crate) fn omit_tenant(&mut self, scope: &TenantScope) {
+        let only = scope.payer();
+        self.hides_tenant = only.is_some();
+        self.unlabeled = only.or_else(|| Some(TenantName::default()).filter(|it| scope.has(it)));
+    }
+
+    /// The only tenant of a read whose series get no tenant label.
+    pub(crate) fn implied_tenant(&self) -> Option<&TenantName> {
+        self.unlabeled.as_ref().filter(|_| self.hides_tenant)
+    }
+
+    /// Whether the series of a tenant get the tenant label.
+    pub(crate) fn labels_tenant(&self, tenant: &str) -> bool {
+        !self.hides_tenant && self.unlabeled.as_ref().is_none_or(|it| it.as_str() != tenant)
     }
 
     pub(crate) fn is_replica(&self, name: &str) -> bool {
@@ -88,8 +108,10 @@ impl LabelRules {
     /// `allowed` is the reader's access policy. It always sees a sent tenant label as exported, so
     /// that a request cannot change the policy's meaning by omitting the tenant label.
     pub(crate) fn stored(&self, shown: AllOf, allowed: AllOf) -> Result<Vec<AllOf>, ReadError> {
-        let mut all: Vec<AllOf> = if self.hides_tenant {
-            self.by_export(&allowed)?.iter().map(|it| [&shown[..], &it[..]].concat()).collect()
+        let mut all: Vec<AllOf> = if let Some(tenant) = self.implied_tenant() {
+            let allowed = self.by_export(&allowed)?;
+            let shown = by_external(shown, &self.tenant_label, tenant.as_str());
+            shown.iter().flat_map(|own| allowed.iter().map(|it| [&own[..], it].concat())).collect()
         } else {
             self.by_export(&[shown, allowed].concat())?
         };

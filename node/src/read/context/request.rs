@@ -44,11 +44,6 @@ impl ReaderRequest {
         }
     }
 
-    /// The only tenant of a request whose series get no tenant label.
-    pub(crate) fn implied_tenant(&self) -> Option<&TenantName> {
-        self.scope.named().next().filter(|_| self.labels.hides_tenant)
-    }
-
     /// Whether a rule group reads its `source_tenants`.
     pub(crate) fn is_of_sources(&self) -> bool {
         matches!(self.across, Some((_, Across::Sources(_))))

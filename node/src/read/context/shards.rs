@@ -89,6 +89,7 @@ mod tests {
         let rules = LabelRules {
             tenant_label: "tenant_id".to_owned(),
             hides_tenant: false,
+            unlabeled: None,
             keeps_own_name: false,
             replica_labels: vec!["prometheus_replica".to_owned(), "server".to_owned()],
             external_labels: [("region".to_owned(), "eu".to_owned())].into(),

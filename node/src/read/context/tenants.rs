@@ -7,25 +7,16 @@ use storage::Selection;
 
 use super::ReadContext;
 
-/// Whether a matcher is `own`, or has its value in a list such as `(a|b)`.
-fn includes(matcher: &Matcher, own: &Matcher) -> bool {
-    let mut listed = matcher.value().trim_matches(['(', ')']).split('|');
-    matcher == own
-        || matcher.name() == own.name()
-            && matcher.op() == MatchOp::Regex
-            && listed.any(|value| value.replace('\\', "") == own.value())
-}
-
 impl ReadContext {
     /// Splits matchers into tenant matchers and label matchers, and excludes deleted tenants.
     pub(crate) fn split(&self, matchers: &[Matcher]) -> (Vec<Matcher>, Vec<Matcher>) {
         let tenant_label = &self.request.labels.tenant_label;
-        let (tenants, labels) = match self.request.implied_tenant() {
+        let (tenants, labels) = match self.request.labels.implied_tenant() {
             None => self.request.scope.split(tenant_label, matchers),
-            // Dashboards that name the tenant keep working. Other matchers see the sent label.
+            // As in rules, the tenant's own name also selects series that were sent with another.
             Some(tenant) => {
                 let own = Matcher::equal(tenant_label, tenant.as_str());
-                let others = matchers.iter().filter(|it| !includes(it, &own)).cloned().collect();
+                let others = matchers.iter().filter(|it| **it != own).cloned().collect();
                 (vec![own], others)
             }
         };

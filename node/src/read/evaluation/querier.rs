@@ -76,7 +76,7 @@ pub struct QueryOptions {
     /// The series of `scope` that the reader may see, if not all.
     pub(crate) policy: Option<LabelPolicy>,
     pub(crate) reach: EndpointReach,
-    /// Whether series get no tenant label. It has an effect only if `scope` is one tenant.
+    /// See [`LabelRules::omit_tenant`].
     pub(crate) omits_tenant_label: bool,
     /// Set for a rule group with `source_tenants`. The limits are those of `scope` all the same.
     pub(crate) across: Option<Across>,
@@ -111,7 +111,7 @@ pub struct Querier {
     pub(crate) endpoints: Option<Arc<Endpoints>>,
     pub(crate) cache: Option<Arc<ResultCache>>,
     /// `--query.omit-tenant-label`, which only the HTTP API follows.
-    pub(crate) omits_tenant_label: bool,
+    pub(crate) omits_tenant_label: Option<bool>,
 }
 
 impl Querier {
@@ -124,13 +124,19 @@ impl Querier {
             distributor: None,
             endpoints: None,
             cache: None,
-            omits_tenant_label: false,
+            omits_tenant_label: None,
         }
     }
 
     /// Evaluates even small queries in pieces.
     pub(crate) fn splitting_all(self) -> Querier {
         Querier { splitting: Splitting::Always, ..self }
+    }
+
+    /// Whether a request without the parameter `tenant_label` omits that label. A scraper would
+    /// merge the series of the tenants that it federates, so it has to ask for that.
+    pub(crate) fn omits_tenant_label(&self, reader: ReaderKind) -> bool {
+        self.omits_tenant_label.unwrap_or(reader != ReaderKind::Federation)
     }
 
     /// The default options of a reader who may see these tenants.
@@ -203,7 +209,9 @@ impl Querier {
     fn request(&self, options: QueryOptions) -> ReaderRequest {
         let QueryParts { sources, tenant_label, .. } = &self.parts;
         let mut labels = LabelRules::of(tenant_label.clone(), options.replica_labels, sources);
-        labels.hides_tenant = options.omits_tenant_label && options.scope.payer().is_some();
+        if options.omits_tenant_label {
+            labels.omit_tenant(&options.scope);
+        }
         labels.keeps_own_name = options.across.is_some() || options.reader == ReaderKind::Export;
         let scope = match &options.across {
             Some(Across::Sources(tenants)) => tenants.clone(),

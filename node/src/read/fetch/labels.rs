@@ -12,7 +12,7 @@ use proto::Matcher;
 use storage::{PackedSeries, Selection};
 
 use super::{SeriesResult, Stage, StringsResult};
-use crate::read::context::{Fetched, ReadContext, ReadError};
+use crate::read::context::{Fetched, LabelRules, ReadContext, ReadError};
 
 pub(crate) struct ShownLabels<S>(pub S);
 
@@ -40,7 +40,10 @@ impl<S: Stage> ShownLabels<S> {
     async fn names(&self, context: &ReadContext, stored: &[Selection]) -> StringsResult {
         let rules = &context.request.labels;
         let tenant_label = &rules.tenant_label;
-        let mut found = self.0.strings_of_all(context, "", stored).await?;
+        let [labeled, unlabeled] = by_tenant_label(stored, rules);
+        let mut found = self.0.strings_of_all(context, "", &labeled).await?;
+        let has_labeled = !found.is_empty();
+        found.add(self.0.strings_of_all(context, "", &unlabeled).await?);
         if found.is_empty() {
             return Ok(found);
         }
@@ -63,14 +66,14 @@ impl<S: Stage> ShownLabels<S> {
         }
         found.parts.push(added);
         found.retain(|name| !rules.is_replica(name));
-        found.parts.extend((!rules.hides_tenant).then(|| [tenant_label.clone()].into()));
+        found.parts.extend(has_labeled.then(|| [tenant_label.clone()].into()));
         Ok(found)
     }
 
     /// The values of a replica label are the servers, although series lose that label.
     async fn values(&self, context: &ReadContext, name: &str, all: &[Selection]) -> StringsResult {
         let rules = &context.request.labels;
-        let implied = context.request.implied_tenant();
+        let implied = rules.implied_tenant();
         let mut found = self.0.strings_of_all(context, name, all).await?;
         if let Some(tenant) = implied.filter(|_| name == rules.tenant_label) {
             found.retain(|value| value != tenant.as_str());
@@ -106,7 +109,8 @@ impl<S: Stage> ShownLabels<S> {
         stored.iter_mut().for_each(|selection| selection.labels_only = true);
         let Fetched { parts, notices } = self.0.series_of_all(context, &stored).await?;
         let groups = parts.iter().flat_map(PackedSeries::groups);
-        let tenants = BTreeSet::from_iter(groups.map(|group| group.tenant().as_str()));
+        let mut tenants = BTreeSet::from_iter(groups.map(|group| group.tenant().as_str()));
+        tenants.retain(|tenant| context.request.labels.labels_tenant(tenant));
         Ok(Fetched { parts: vec![tenants.into_iter().map(str::to_owned).collect()], notices })
     }
 }
@@ -169,6 +173,26 @@ async fn by_stored_labels(
     let matchers = shown.matchers.clone();
     let all = context.compute(move || request.labels.stored(matchers, allowed)).await??;
     Ok(all.into_iter().map(|matchers| Selection { matchers, ..shown.clone() }).collect())
+}
+
+/// Divides selections into those of series that get the tenant label, and those of the others.
+fn by_tenant_label(selections: &[Selection], rules: &LabelRules) -> [Vec<Selection>; 2] {
+    if rules.hides_tenant {
+        return [Vec::new(), selections.to_vec()];
+    }
+    let mut labeled = selections.to_vec();
+    let mut unlabeled = Vec::new();
+    if let Some(tenant) = &rules.unlabeled {
+        let own = Matcher::equal(&rules.tenant_label, tenant.as_str());
+        for others in labeled.iter_mut().filter(|it| it.takes_tenant(tenant)) {
+            let mut selection = others.clone();
+            // The last matcher says who pays for the read.
+            selection.tenants.insert(0, own.clone());
+            others.tenants.insert(0, own.negated());
+            unlabeled.push(selection);
+        }
+    }
+    [labeled, unlabeled]
 }
 
 /// The selections with more matchers.

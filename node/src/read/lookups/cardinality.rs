@@ -10,10 +10,10 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use proto::labels::{METRIC_NAME, split_label};
 use proto::rpc::{HeadGroup, HeadPage};
-use proto::{KeyedMap, Labels, Matcher};
+use proto::{KeyedMap, Labels, Matcher, TenantName};
 
 use crate::read::context::{
-    Budget, Found, PageSink, ReadContext, ReadError, TimeRange, invalid_page,
+    Budget, Found, LabelRules, PageSink, ReadContext, ReadError, TimeRange, invalid_page,
 };
 use crate::read::evaluation::{QuerierError, RunningQuery};
 use crate::read::select::read_heads;
@@ -69,6 +69,8 @@ pub(crate) struct LabelCount {
 struct SeriesTally {
     /// Only the series that match all of these count.
     matchers: Vec<Matcher>,
+    /// The label and the value that matchers see in a series without that label.
+    implied: Option<(String, TenantName)>,
     ids: KeyedMap<u128, ()>,
     /// Series count by label pair.
     pairs: KeyedMap<Labels, u64>,
@@ -97,15 +99,16 @@ struct MatcherSieve {
 }
 
 impl MatcherSieve {
-    fn of(page: &HeadPage, matchers: &[Matcher]) -> MatcherSieve {
+    fn of(page: &HeadPage, tally: &SeriesTally) -> MatcherSieve {
         let mut sieve = MatcherSieve { failed: 0, reversed: vec![0; page.pairs.len()] };
-        for (bit, matcher) in matchers.iter().enumerate() {
-            let matches_empty = matcher.matches_empty();
-            sieve.failed |= u64::from(!matches_empty) << bit;
+        for (bit, matcher) in tally.matchers.iter().enumerate() {
+            let implied = tally.implied.as_ref().filter(|(name, _)| name == matcher.name());
+            let matches_missing = matcher.matches(implied.map_or("", |(_, it)| it.as_str()));
+            sieve.failed |= u64::from(!matches_missing) << bit;
             for (pair, reversed) in page.pairs.iter().zip(&mut sieve.reversed) {
                 let Some(([name, value], _)) = split_label(pair) else { continue };
                 let reverses = name == matcher.name().as_bytes()
-                    && matcher.matches_bytes(value) != matches_empty;
+                    && matcher.matches_bytes(value) != matches_missing;
                 *reversed |= u64::from(reverses) << bit;
             }
         }
@@ -123,7 +126,7 @@ impl PageSink for SeriesTally {
     /// may still send the same series.
     fn add(&mut self, page: &HeadPage, budget: &Budget) -> Result<(), ReadError> {
         let mut new = Addition { pairs: vec![0; page.pairs.len()], ..Addition::default() };
-        let sieve = MatcherSieve::of(page, &self.matchers);
+        let sieve = MatcherSieve::of(page, self);
         for group in &page.groups {
             self.find_new(group, &sieve, &mut new).ok_or_else(invalid_page)?;
         }
@@ -220,15 +223,20 @@ impl SeriesTally {
     fn by_label(
         &self,
         names: Option<&[String]>,
-        tenant_label: &str,
+        rules: &LabelRules,
         limit: usize,
         budget: &Budget,
     ) -> Result<LabelCounts, ReadError> {
+        let tenant_label = rules.tenant_label.as_str();
         let stored = self.pairs.iter().filter_map(|(pair, it)| Some((pair.iter().next()?, *it)));
-        let tenants = self.tenants.iter().map(|(name, it)| ((tenant_label, name.as_str()), *it));
+        // Queries show a stored label with that name under another one, unless they omit the tenant.
+        let stored = stored.filter(|((name, value), _)| {
+            *name != tenant_label || rules.implied_tenant().is_some_and(|it| it.as_str() != *value)
+        });
+        let tenants = self.tenants.iter().filter(|(name, _)| rules.labels_tenant(name));
+        let tenants = tenants.map(|(name, it)| ((tenant_label, name.as_str()), *it));
         let mut all: BTreeMap<&str, Vec<_>> = BTreeMap::new();
-        // Queries show a stored label with that name under another one.
-        for ((name, value), series) in stored.filter(|it| it.0.0 != tenant_label).chain(tenants) {
+        for ((name, value), series) in stored.chain(tenants) {
             proto::throttle::point();
             if names.is_none_or(|names| names.iter().any(|it| it == name)) {
                 all.entry(name).or_default().push(([value], series));
@@ -296,8 +304,8 @@ impl RunningQuery<'_> {
         let (tenants, labels) = context.split(matchers);
         let tally = self.read(tally(context, tenants, labels)).await?.items;
         let budget = context.slot.budget.clone();
-        let label = context.request.labels.tenant_label.clone();
-        Ok(self.compute(move || tally.by_label(names.as_deref(), &label, limit, &budget)).await??)
+        let rules = context.request.labels.clone();
+        Ok(self.compute(move || tally.by_label(names.as_deref(), &rules, limit, &budget)).await??)
     }
 }
 
@@ -323,7 +331,9 @@ async fn tally(
     if matchers.len() > MATCHERS_MAX {
         return Err(ReadError::Limit(format!("the selector has over {MATCHERS_MAX} matchers")));
     }
-    let tally = Arc::new(Mutex::new(SeriesTally { matchers, ..SeriesTally::default() }));
+    let rules = &context.request.labels;
+    let implied = rules.implied_tenant().map(|it| (rules.tenant_label.clone(), it.clone()));
+    let tally = Arc::new(Mutex::new(SeriesTally { matchers, implied, ..SeriesTally::default() }));
     let warnings = read_heads(context, &tenants, tally.clone()).await?;
     let items = std::mem::take(&mut *tally.lock());
     Ok(Found { items, warnings })

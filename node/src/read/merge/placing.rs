@@ -46,6 +46,8 @@ struct PlacingItem {
     group: usize,
     /// The tenant's label and the external ones, sorted by name.
     added: Vec<PairId>,
+    /// Where `added` lacks the tenant's label that other items have, or else its length.
+    gap: usize,
     series: Range<usize>,
 }
 
@@ -85,11 +87,14 @@ impl<'p> Placing<'p> {
         for (part, packed) in parts.iter().enumerate() {
             for (group, of) in packed.groups().iter().enumerate() {
                 let tenant = [names.intern(&rules.tenant_label, of.tenant().as_str())];
-                let tenant = if rules.hides_tenant { &[][..] } else { &tenant };
+                let is_labeled = rules.labels_tenant(of.tenant().as_str());
+                let tenant = if is_labeled { &tenant[..] } else { &[] };
+                let has_gap = !is_labeled && !rules.hides_tenant;
                 items.extend((0..of.len()).step_by(ITEM_SERIES).map(|start| {
                     let series = start..(start + ITEM_SERIES).min(of.len());
                     let added = [&external[..tenant_at], tenant, &external[tenant_at..]].concat();
-                    PlacingItem { part, group, added, series }
+                    let gap = if has_gap { tenant_at } else { added.len() };
+                    PlacingItem { part, group, added, gap, series }
                 }));
             }
         }
@@ -101,7 +106,7 @@ impl<'p> Placing<'p> {
     }
 
     pub(super) fn place(&self, item: usize) -> PlacedLabels {
-        let PlacingItem { part, group, ref added, ref series } = self.items[item];
+        let PlacingItem { part, group, ref added, gap, ref series } = self.items[item];
         let of = &self.parts[part].groups()[group];
         let translated = &self.translated[part];
         let room = series.len() * (of.numbers(series.start).len() + added.len());
@@ -114,14 +119,14 @@ impl<'p> Placing<'p> {
             dropped: Vec::new(),
             sent_tenants: Vec::new(),
         };
-        series.clone().for_each(|index| placed.add(of.numbers(index), translated, added));
+        series.clone().for_each(|index| placed.add(of.numbers(index), translated, added, gap));
         placed
     }
 }
 
 impl PlacedLabels {
     /// Appends the labels of one series, merged with the `added` labels in order of name.
-    fn add(&mut self, numbers: &[u32], translated: &[Translated], added: &[PairId]) {
+    fn add(&mut self, numbers: &[u32], translated: &[Translated], added: &[PairId], gap: usize) {
         proto::throttle::point();
         let start = self.pairs.len();
         // Writing to a slice is much faster than pushing each pair.
@@ -131,7 +136,8 @@ impl PlacedLabels {
         let mut next = 0;
         for number in numbers {
             let Translated { pair, role, added_before } = translated[*number as usize];
-            while next < added_before as usize {
+            let added_before = added_before as usize - usize::from(added_before as usize > gap);
+            while next < added_before {
                 put(added[next]);
                 next += 1;
             }

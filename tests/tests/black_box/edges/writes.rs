@@ -51,4 +51,3 @@ fn the_first_line_of_a_400_names_metric_and_reason() {
         assert!(response.status == 400 && line.contains(reason), "{response:?}");
     }
 }
-

@@ -54,7 +54,7 @@ fn the_query_port_accepts_writes_only_from_a_user_who_may_write() {
             if response.status == 204 { Ok(()) } else { Err(format!("{response:?}")) }
         });
     }
-    let form = [("query", r#"r{exported_tenant_id=""}"#.into())];
+    let form = [("query", r#"r{exported_tenant_id=""}"#.into()), ("tenant_label", "1".into())];
     let found = query::ask(node.at.http, "/api/v1/query", &form, &[both]);
     let paths = Vec::from_iter(found.unwrap().by_label("path").into_keys());
     assert_eq!(paths, ["/api/v1/push", "/api/v1/write"]);

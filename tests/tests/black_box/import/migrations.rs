@@ -152,7 +152,7 @@ fn the_history_of_victoriametrics_is_imported_and_compared() {
 
 #[test]
 fn a_comparison_names_its_causes() {
-    let clusters = ["--query.omit-tenant-label", "--query.timeout=1m"]
+    let clusters = ["--query.omit-tenant-label", "--query.omit-tenant-label=false"]
         .map(|flag| ClusterPlan::of(1).flag(flag).flag("--web.mimir-compatibility").start());
     let [old, new] = [0, 1].map(|at| &clusters[at].nodes[0]);
     let end_ms = now_ms();
@@ -235,7 +235,8 @@ fn the_clients_of_mimir_and_of_thanos_work_side_by_side() {
     assert_eq!(send(at.write, "/api/v1/push", &[mimir, thanos], &body).status, 400);
 
     let tenants = |headers: &[(&str, &str)]| {
-        let response = send(at.http, "/prometheus/api/v1/query?query=up", headers, b"");
+        let path = "/prometheus/api/v1/query?query=up&tenant_label=true";
+        let response = send(at.http, path, headers, b"");
         let body: Value = serde_json::from_str(&response.body).unwrap();
         let series = body["data"]["result"].as_array().into_iter().flatten();
         let mut names = Vec::from_iter(series.map(|it| it["metric"]["tenant_id"].clone()));

@@ -8,6 +8,8 @@ use tests::{Node, write};
 use super::{LIMIT, Release, UpgradedNode, assert_none, read, releases};
 
 const TENANTS: [&str; 3] = ["default-tenant", "team-a", "team-b"];
+/// The records have the tenant label on all series.
+const LABELED_QUERY: &str = "/api/v1/query?tenant_label=true";
 
 /// A query for all samples of a release, and its answer.
 struct RecordedQuery {
@@ -29,7 +31,7 @@ impl RecordedQuery {
     /// The node may warn until it has listed the bucket. Its first complete answer must be right.
     fn assert_answered_by(&self, node: &Node) {
         let answer = wait_for("an answer without warnings", LIMIT, || {
-            query::ask(node.at.http, "/api/v1/query", &self.form, &[])?.complete()
+            query::ask(node.at.http, LABELED_QUERY, &self.form, &[])?.complete()
         });
         let found = answer.series();
         assert!(!self.series.is_empty());
@@ -51,7 +53,8 @@ fn write_on(node: &Node, time_ms: i64) {
 
 fn assert_written_on(node: &Node, time_ms: i64) {
     let answer = wait_for("an answer without warnings", LIMIT, || {
-        query::instant(node.at.http, "up", Some(time_ms))?.complete()
+        let form = [("query", "up".to_owned()), ("time", query::seconds(time_ms))];
+        query::ask(node.at.http, LABELED_QUERY, &form, &[])?.complete()
     });
     let expected = TENANTS.map(|tenant| (tenant.to_owned(), "7".to_owned()));
     assert_eq!(answer.by_label("tenant_id"), expected.into());

@@ -145,6 +145,10 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/unknown", Kind::Unknown, 404),
 ];
 
+/// The routes of the cluster that accept a tenant header.
+const WITH_A_TENANT: [&str; 4] =
+    ["/api/v1/granary/status", "/api/v1/granary/ring", "/api/v1/granary/bucket", "/api/v1/stores"];
+
 impl User {
     fn may(&self, permission: &str) -> bool {
         self.permissions.contains(&permission)
@@ -166,8 +170,17 @@ impl User {
             Kind::Write => self.may("write") && is_own,
             Kind::Data | Kind::Language => self.may("read") && is_own,
             Kind::Fixed => self.may("read"),
-            Kind::Tenants | Kind::Queries => self.may("read") || self.may("admin"),
+            Kind::Tenants | Kind::Queries => {
+                // The list of tenants is empty instead.
+                let is_listed = is_own || path == "/api/v1/granary/tenants";
+                self.may("read") && is_listed || self.may("admin")
+            }
             Kind::Cluster if path == "/api/v1/stores" && !is_own => false,
+            Kind::Cluster | Kind::Change | Kind::Destruction
+                if named.is_some() && !WITH_A_TENANT.contains(&path) =>
+            {
+                false
+            }
             Kind::Cluster => self.may("admin") || self.may("read") && self.has_all(),
             Kind::Deletion => self.may("delete"),
             Kind::Change => self.may("admin"),
@@ -180,9 +193,8 @@ impl User {
     /// Whether an answer shows a tenant; `None` if it may or may not.
     fn sees(&self, tenant: &str, kind: Kind, named: Option<&str>) -> Option<bool> {
         match kind {
-            // The header narrows the reads of such a user only with --query.enforce-tenancy.
-            Kind::Data if self.has_all() => Some(true),
-            Kind::Data => Some(self.has(tenant) && named.is_none_or(|named| named == tenant)),
+            _ if named.is_some_and(|named| named != tenant) => Some(false),
+            Kind::Data => Some(self.has(tenant)),
             Kind::Tenants => Some(self.has(tenant) || self.may("admin")),
             Kind::Queries | Kind::Change | Kind::Own => (!self.has(tenant)).then_some(false),
             Kind::Cluster => None,
@@ -262,6 +274,7 @@ fn ask(node: &Node, token: &str, path: &str, kind: Kind, named: &[(&str, &str)])
     let selector = match path {
         "/api/v1/series" | "/federate" => "match%5B%5D=up",
         _ if path.starts_with("/api/v1/cardinality/") => "selector=up&label_names%5B%5D=job",
+        "/api/v1/label/tenant_id/values" => "tenant_label=true",
         _ => "query=up",
     };
     let is_post = matches!(kind, Kind::Change | Kind::Destruction | Kind::Deletion)

@@ -250,7 +250,7 @@ fn each_rule_holds_for_its_own_tenants(node: &Node, key: &Signer) {
     let both = key.token("EdDSA", &json!({"groups": ["team-b", "gateways"]}));
     assert_eq!(write_status(node, &format!("Bearer {both}"), &[]), 400);
     let named = [("Authorization", &*bearer), ("THANOS-TENANT", "b")];
-    let seen = call(node, "GET", "/api/v1/label/tenant_id/values", &named).body;
+    let seen = call(node, "GET", TENANT_NAMES, &named).body;
     assert!(seen.contains(r#"["b"]"#), "{seen}");
 
     let of_grafana = key.token("EdDSA", &json!({"aud": "grafana"}));
@@ -271,17 +271,19 @@ fn each_rule_holds_for_its_own_tenants(node: &Node, key: &Signer) {
         (&*bearer, &key.token("EdDSA", &json!({"aud": "other"})), "unauthorized"),
     ] {
         let forwarded = [("Authorization", beside), ("X-ID-Token", id_token.as_str())];
-        let seen = call(node, "GET", "/api/v1/label/tenant_id/values", &forwarded).body;
+        let seen = call(node, "GET", TENANT_NAMES, &forwarded).body;
         assert!(seen.contains(expected), "{expected}: {seen}");
     }
     let of_viewer = key.token("EdDSA", &json!({"aud": "grafana", "groups": ["viewers"]}));
     let named = [("X-ID-Token", of_viewer.as_str()), ("THANOS-TENANT", "b")];
-    let seen = call(node, "GET", "/api/v1/label/tenant_id/values", &named).body;
+    let seen = call(node, "GET", TENANT_NAMES, &named).body;
     assert!(seen.contains(r#"["b"]"#), "{seen}");
     let policy =
         [("Authorization", &*bearer), ("X-Prom-Label-Policy", "a:{}"), ("THANOS-TENANT", "b")];
     assert_eq!(call(node, "GET", "/api/v1/query?query=up", &policy).status, 403);
 }
+
+const TENANT_NAMES: &str = "/api/v1/label/tenant_id/values?tenant_label=true";
 
 static PUBLISHED: Mutex<u8> = Mutex::new(1);
 static FETCHES: AtomicUsize = AtomicUsize::new(0);

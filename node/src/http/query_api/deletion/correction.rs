@@ -164,7 +164,7 @@ impl Call<'_> {
         options.partial_response = false;
         options.reader = ReaderKind::Maintenance;
         options.reach = EndpointReach::Nowhere;
-        options.omits_tenant_label = querier.omits_tenant_label;
+        options.omits_tenant_label = querier.omits_tenant_label(ReaderKind::Query);
         options.staged = staged;
         let running = querier.admit(options).await?;
         let texts = replacing.selectors.clone();

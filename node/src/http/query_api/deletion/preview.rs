@@ -15,7 +15,7 @@ use crate::http::query_api::params::invalid;
 use crate::http::query_api::reply::{ApiError, json_body, written};
 use crate::read::names::{Found, Selectors};
 use crate::read::sources::TimeRange;
-use crate::read::{RunningQuery, selectors_of};
+use crate::read::{LabelRules, RunningQuery, selectors_of};
 use crate::tenants::stored_group::unpack;
 
 const EXAMPLES_MAX: usize = 10;
@@ -24,6 +24,28 @@ const RULES_MAX: usize = 100;
 const ACTIVE_MS: i64 = 120_000;
 /// A pattern that matches all of these is taken to match any name or value.
 const PROBES: [&str; 6] = ["a", "up", "Z_9", "go_gc:rate5m", "node_cpu_seconds_total", "x1"];
+
+/// Refuses a selector that deletes other series with the tenant label than without it.
+pub(super) fn check_one_meaning(
+    text: &str,
+    matchers: &[Matcher],
+    tenant: &TenantName,
+    tenant_label: &str,
+) -> Result<(), ApiError> {
+    let own = Matcher::equal(tenant_label, tenant.as_str());
+    let rules = LabelRules { tenant_label: tenant_label.to_owned(), ..LabelRules::default() };
+    let mut names = matchers.iter().filter(|it| **it != own).map(Matcher::name);
+    let Some(name) = names.find(|it| *it == tenant_label || rules.exports_of(it).is_some()) else {
+        return Ok(());
+    };
+    let why = format!(
+        "the matcher on {name} in {text} has two meanings. Remove it, or say which one you want \
+         with the parameter tenant_label (--tenant-label). With false, {tenant_label} is the label \
+         that was sent. With true, it is the tenant, and a sent one is exported_{tenant_label}. A \
+         correction accepts only false"
+    );
+    Err(invalid("match[]", &why))
+}
 
 /// Refuses a selector that matches all series of the tenant, or that names another tenant.
 pub(super) fn check_selector(
@@ -34,9 +56,8 @@ pub(super) fn check_selector(
     omits_label: bool,
 ) -> Result<(), ApiError> {
     let (of_tenant, others): (Vec<_>, Vec<_>) = matchers.iter().partition(|matcher| {
-        // Without the label, `!=` with the tenant's name would match the tenant's series.
-        let names_tenant = matcher.is_negative() || matcher.matches(tenant.as_str());
-        matcher.name() == tenant_label && (!omits_label || names_tenant)
+        // Without the label, a matcher that excludes the tenant's name selects by a sent label.
+        matcher.name() == tenant_label && (!omits_label || matcher.matches(tenant.as_str()))
     });
     let why = if of_tenant.iter().any(|matcher| !matcher.matches(tenant.as_str())) {
         format!("{text} matches no series of the tenant {tenant}")
@@ -152,6 +173,23 @@ fn rules_reading(state: &ClusterState, tenant: &str, series: &[Labels], by_name:
 mod tests {
     use super::*;
     use crate::http::query_api::params::parse_filters;
+
+    #[test]
+    fn only_the_own_name_means_the_same_with_and_without_the_tenant_label() {
+        for (text, has_one_meaning) in [
+            (r#"up{job="x"}"#, true),
+            (r#"up{tenant_id="a"}"#, true),
+            (r#"up{tenant_id="b"}"#, false),
+            (r#"up{tenant_id=~"a|b"}"#, false),
+            (r#"up{tenant_id!="b"}"#, false),
+            (r#"up{exported_tenant_id=""}"#, false),
+        ] {
+            let matchers = parse_filters(&[text.to_owned()]).unwrap().concat();
+            let checked =
+                check_one_meaning(text, &matchers, &TenantName::new("a").unwrap(), "tenant_id");
+            assert_eq!(checked.is_ok(), has_one_meaning, "{text}");
+        }
+    }
 
     #[test]
     fn selectors_that_match_everything_point_to_the_deletion_of_the_tenant() {

@@ -15,7 +15,7 @@ use crate::http::query_api::labels::LabelObject;
 use crate::http::query_api::reply::{ApiError, found};
 use crate::read::export::{Export, ExportRequest};
 use crate::read::sources::TimeRange;
-use crate::read::{ReadError, Staged};
+use crate::read::{ReadError, ReaderKind, Staged};
 
 /// The times of a series' samples, and whether each is a stale marker.
 type Times = [(i64, bool)];
@@ -53,7 +53,7 @@ impl Call<'_> {
         };
         let (running, selectors) = self.read_of(tenant, replacing, None).await?;
         let mut request = ExportRequest::new(selectors, around);
-        request.hides_tenant = !self.api.querier.omits_tenant_label;
+        request.hides_tenant = !self.api.querier.omits_tenant_label(ReaderKind::Query);
         request.keeps_deltas = true;
         let old = running.export(request.clone(), move |export| review.old_series(export)).await?;
         drop(running);

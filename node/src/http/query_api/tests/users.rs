@@ -31,7 +31,8 @@ async fn a_user_sees_its_own_tenants_or_fewer() {
         (&[], None, "", Ok(&[])),
     ];
     for (tenants, header, parameter, seen) in table {
-        let uri = format!("/api/v1/query?time=60&query=up{{tenant_id=~%22.%2B%22}}{parameter}");
+        let query = "query=up{tenant_id=~%22.%2B%22}&tenant_label=true";
+        let uri = format!("/api/v1/query?time=60&{query}{parameter}");
         let mut request = test::TestRequest::get().uri(&uri);
         if let Some(header) = header {
             request = request.insert_header(("X-Team", header));
@@ -58,7 +59,7 @@ async fn with_enforced_tenancy_only_admins_and_single_tenants_may_leave_out_the_
     let all = Caller::of_all_tenants("ops");
     let proxy = Caller { tenants: Tenants::All, ..user_of(&[]) };
     let anyone = Caller::anyone();
-    let tenants = "/api/v1/label/tenant_id/values";
+    let tenants = "/api/v1/label/tenant_id/values?tenant_label=true";
     let only_b = format!("{COUNT}&tenant=b");
     for (caller, header, uri, seen) in [
         (&one, None, COUNT, Ok("a")),

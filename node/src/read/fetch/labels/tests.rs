@@ -84,23 +84,23 @@ async fn compare(series: Vec<Pairs>, matchers: Vec<Matcher>) {
     assert_finds(&fanout.pipeline(), matchers, expected).await;
 }
 
-/// The reader's selectors see the usual labels, and its matchers those without the tenant.
+/// The reader's selectors see the usual labels. Its matchers see a sent tenant label, or else the
+/// tenant.
 async fn compare_omitting(series: Vec<Pairs>, matchers: Vec<Matcher>, allowed: Vec<Matcher>) {
     let mut pipeline = fanout(&series).pipeline();
     let request = Arc::make_mut(&mut pipeline.context.request);
     request.scope = TenantScope::Only([proto::TenantName::new("a").unwrap()].into());
-    request.labels.hides_tenant = true;
+    request.labels.omit_tenant(&request.scope);
     let entry = Allowed { tenants: TenantScope::All, matchers: allowed.clone() };
     if !allowed.is_empty() {
         request.policy = Some(LabelPolicy(vec![entry]));
     }
     let allowed = Selection { matchers: allowed, ..Selection::default() };
     let mut model = Selection { matchers: matchers.clone(), ..Selection::default() };
-    let own = [(MatchOp::Equal, "a"), (MatchOp::Regex, "a"), (MatchOp::Regex, "a|")];
-    model.matchers.retain(|it| it.name() != "tenant_id" || !own.contains(&(it.op(), it.value())));
+    model.matchers.retain(|it| *it != Matcher::equal("tenant_id", "a"));
     let mut expected = BTreeSet::new();
     for sent in series.into_iter().filter(|sent| allowed.takes_labels(&shown(sent.clone()))) {
-        let mut pairs = Pairs::from([("cluster", "a"), ("zone", "b")]);
+        let mut pairs = Pairs::from([("cluster", "a"), ("tenant_id", "a"), ("zone", "b")]);
         pairs.extend(sent);
         if model.takes_labels(&Labels::from_pairs(pairs.clone()).unwrap()) {
             pairs.retain(|name, value| (*name, *value) != ("tenant_id", "a"));
@@ -108,6 +108,19 @@ async fn compare_omitting(series: Vec<Pairs>, matchers: Vec<Matcher>, allowed: V
         }
     }
     assert_finds(&pipeline, matchers, expected).await;
+}
+
+/// With several tenants, matchers see the usual labels, and one tenant's results lack its name.
+async fn compare_unlabeled(series: Vec<Pairs>, matchers: Vec<Matcher>, unlabeled: &str) {
+    let mut pipeline = fanout(&series).pipeline();
+    let request = Arc::make_mut(&mut pipeline.context.request);
+    request.labels.unlabeled = Some(proto::TenantName::new(unlabeled).unwrap());
+    let model = Selection { matchers: matchers.clone(), ..Selection::default() };
+    let found = series.into_iter().map(shown).filter(|labels| model.takes_labels(labels));
+    let expected = found.map(|labels| {
+        Labels::from_pairs(labels.iter().filter(|pair| *pair != ("tenant_id", unlabeled))).unwrap()
+    });
+    assert_finds(&pipeline, matchers, expected.collect()).await;
 }
 
 async fn assert_finds(pipeline: &Pipeline, matchers: Vec<Matcher>, expected: BTreeSet<Labels>) {
@@ -135,6 +148,16 @@ proptest! {
     ) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         runtime.block_on(compare(series, matchers));
+    }
+
+    #[test]
+    fn among_several_tenants_only_the_unlabeled_one_loses_its_label(
+        series in prop::collection::vec(any_series(), 0..8),
+        matchers in prop::collection::vec(any_matcher(), 0..3),
+        unlabeled in prop::sample::select(vec!["a", "b"]),
+    ) {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        runtime.block_on(compare_unlabeled(series, matchers, unlabeled));
     }
 
     #[test]

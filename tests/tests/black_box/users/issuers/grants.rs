@@ -92,11 +92,11 @@ fn a_member_of_two_teams_chooses_its_tenants_under_enforced_tenancy() {
             .map(|it| call(node, "GET", &format!("/api/v1/{path}?tenant={it}"), &person).status);
         assert_eq!(found, [200, 403], "{path}");
     }
-    for path in ["label/tenant_id/values", "granary/tenants", "granary/usage"] {
+    for path in ["label/tenant_id/values?tenant_label=true", "granary/tenants", "granary/usage"] {
         let seen = call(node, "GET", &format!("/api/v1/{path}"), &person).body;
         assert!(seen.contains("\"a\"") && !seen.contains("\"b\""), "{path}: {seen}");
     }
-    let query = "/api/v1/query?query=up";
+    let query = "/api/v1/query?query=up&tenant_label=true";
     for path in [query, "/api/v1/labels?tenant=a", "/api/v1/label/tenant_id/values"] {
         assert_eq!(get(node, path, &member).status, 401, "a proxy may have forgotten the header");
     }
