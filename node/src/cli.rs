@@ -25,6 +25,7 @@ mod memory;
 mod node;
 mod notation;
 mod pairs;
+mod partial;
 mod pre_stop;
 mod preview;
 mod progress;

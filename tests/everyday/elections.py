@@ -65,8 +65,8 @@ def check(report: Report, plan: Plan, start: float, end: float) -> None:
             report.fail("compared too little", end, f"{tenant}: a fault or a restart is missing")
         if not any(history_of(report, "merged", tenant)):
             report.fail("compared too little", end, f"{tenant} has no samples")
-        if (warned := report.counts["warnings of a switch", tenant]) > plan.faults / 2:
-            report.fail("needless warning", end, f"{tenant}: {warned} queries did not wait")
+        if (failed := report.counts["errors of a switch", tenant]) > plan.faults / 2:
+            report.fail("failed query", end, f"{tenant}: {failed} queries did not wait")
         check_switches(report, failovers)
         check_terms(report, failovers, stored, start, end)
         # Queries choose between a sample with a replica label and one without.

@@ -92,9 +92,9 @@ def check_status(report: Report, comparison: Comparison) -> bool:
     if is_join and error.startswith("422"):
         if tenant in HA_TENANTS or all("data" in it for it in comparison.expected):
             report.fail("failed join", comparison.time, text)
-    elif not error and tenant in ("once", *TWINS) and all(SWITCHING in it for it in trouble):
+    elif tenant in ("once", *TWINS) and error.startswith("503") and SWITCHING in error:
         # A query that a switch begins under cannot wait for it. `elections` limits their number.
-        report.counts["warnings of a switch", tenant] += 1
+        report.counts["errors of a switch", tenant] += 1
     elif report.is_planned(comparison.time):
         report.fail("failed query" if error else "needless warning", comparison.time, text)
     return False

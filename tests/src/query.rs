@@ -15,7 +15,7 @@ pub type LabelMap = BTreeMap<String, String>;
 pub struct Answer {
     /// What `data` holds.
     pub data: Value,
-    /// Warnings; an answer that is not complete has one.
+    /// Warnings; a partial response has one.
     pub warnings: Vec<String>,
     /// Infos.
     pub infos: Vec<String>,
@@ -33,6 +33,13 @@ pub struct Series {
 /// Evaluates an expression at `time_ms`, or now.
 pub fn instant(http: SocketAddr, query: &str, time_ms: Option<i64>) -> Result<Answer, String> {
     let mut form = vec![("query", query.to_owned())];
+    form.extend(time_ms.map(|ms| ("time", seconds(ms))));
+    ask(http, "/api/v1/query", &form, &[])
+}
+
+/// Like [`instant`], but a result that is incomplete or wrong has a warning instead of failing.
+pub fn partial(http: SocketAddr, query: &str, time_ms: Option<i64>) -> Result<Answer, String> {
+    let mut form = vec![("query", query.to_owned()), ("partial_response", "true".to_owned())];
     form.extend(time_ms.map(|ms| ("time", seconds(ms))));
     ask(http, "/api/v1/query", &form, &[])
 }

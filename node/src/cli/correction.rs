@@ -150,6 +150,8 @@ impl Scope<'_> {
             (question.with("tenant", self.tenant.as_str()).with("count_as_read", "false"))
                 .with("start", &seconds(self.times.start))
                 .with("end", &seconds(self.times.end - 1))
+                // Some names are better advice than none.
+                .with("partial_response", "true")
                 .answer_of::<ApiResponse<BTreeSet<String>>>()
         });
         found.map(|found| found.data).unwrap_or_default()

@@ -207,7 +207,9 @@ impl Reader<'_> {
         label: &str,
     ) -> Result<Preview, CliError> {
         let of_tenant = ("tenant", tenant);
-        let Groups { groups } = self.get(&["rules"], &[of_tenant, ("exclude_alerts", "true")])?;
+        // Every node has the definitions, even if an evaluator is down.
+        let params = [of_tenant, ("exclude_alerts", "true"), ("partial_response", "true")];
+        let Groups { groups } = self.get(&["rules"], &params)?;
         let rules = groups.iter().flat_map(|group| group.rules.iter().map(move |it| (group, it)));
         let mut preview = Preview {
             relabeler,

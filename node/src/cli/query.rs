@@ -11,7 +11,7 @@ use super::admin::{ApiResponse, Question};
 use super::command::{example, node_arguments, output};
 use super::grid::{Grid, printable};
 use super::times::{self, seconds, time_ms};
-use super::{CliError, notation, print};
+use super::{CliError, notation, partial, print};
 use crate::backfill::date;
 
 /// The node's `--query.timeout` ends a query earlier.
@@ -64,6 +64,7 @@ pub(super) fn command() -> Command {
             .value_name("DURATION")
             .requires("start")
             .help("Time between its points [default: a 250th of the range]"),
+        partial::argument(),
     ];
     Command::new("query")
         .about("Run a PromQL query, and print the result as a table, JSON or CSV")
@@ -96,8 +97,9 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     for (name, value) in form.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))) {
         question = question.with(name, value);
     }
-    let question = question.in_form().waiting(RESPONSE_TIMEOUT);
-    let (body, response): (_, Response) = question.text_and_answer()?;
+    let question = partial::apply(arguments, question).in_form().waiting(RESPONSE_TIMEOUT);
+    let (body, response): (_, Response) =
+        question.text_and_answer().map_err(partial::naming_flag)?;
     let rows = rows(response.data);
     let unknown = text("tenant").filter(|tenant| rows.is_empty() && is_unknown(arguments, tenant));
     print(&match text("output").as_deref() {

@@ -9,7 +9,7 @@ use super::admin::{ApiResponse, Question};
 use super::command::{example, node_arguments, output};
 use super::grid::{Grid, printable};
 use super::times::{self, seconds, time_ms};
-use super::{CliError, notation, print};
+use super::{CliError, notation, partial, print};
 use crate::backfill::date;
 use crate::http::query_api::usage::preview::Preview;
 use crate::http::query_api::usage::{Row, Totals, UsageReport};
@@ -38,6 +38,7 @@ pub(super) fn command() -> Command {
             .requires("SELECTOR")
             .conflicts_with("keep")
             .help("Preview a rule that drops these series"),
+        partial::argument(),
     ];
     Command::new("usage")
         .about("Show what series cost, who reads them, and what a rule would save")
@@ -76,11 +77,11 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     if !arguments.contains_id("limit") {
         question = question.with("limit", if format == "table" { "20" } else { "0" });
     }
-    let question = question
+    let question = partial::apply(arguments, question)
         .with("unused", &arguments.contains_id("unused").to_string())
         .with("drop", &arguments.get_flag("drop").to_string());
     let (body, response): (_, ApiResponse<UsageReport>) =
-        question.waiting(RESPONSE_TIMEOUT).text_and_answer()?;
+        question.waiting(RESPONSE_TIMEOUT).text_and_answer().map_err(partial::naming_flag)?;
     let report = &response.data;
     print(&match format {
         "json" => body,

@@ -225,9 +225,9 @@ pub(super) const QUERY: Section = Section {
         Setting {
             name: "query.partial-response",
             kind: Kind::Bool,
-            default: Text("true"),
-            example: "false",
-            help: "If some data is unavailable, return the rest with a warning.",
+            default: Text("false"),
+            example: "true",
+            help: "Return an incomplete or wrong result with a warning, instead of an error.",
             more: "",
             hidden: false,
             set: |config, values| values.put(&mut config.query.partial_response, switch),

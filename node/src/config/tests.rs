@@ -99,7 +99,7 @@ fn nothing_given_is_one_node_on_loopback() {
         config.roles,
         Roles { receive: true, store: false, query: true, compact: true, rule: true }
     );
-    assert!(config.query.partial_response && !config.query.enforce_tenancy);
+    assert!(!config.query.partial_response && !config.query.enforce_tenancy);
 }
 
 #[test]

@@ -97,13 +97,13 @@ impl ReadContext {
         let is_accepted = match self.request.partial {
             PartialResponse::Accepted => true,
             PartialResponse::OnlyLosses => is_lost,
-            PartialResponse::Refused => false,
+            PartialResponse::Refused | PartialResponse::NotRequested => false,
         };
         if is_accepted || notices.is_empty() {
             return Ok(notices);
         }
         let texts = Vec::from_iter(notices.iter().map(Notice::to_string));
-        Err(ReadError::Unavailable(texts.join("; ")))
+        Err(ReadError::Unavailable(self.request.refusal(texts.join("; "))))
     }
 
     /// Keeps the notices of a read for the end of the query, and returns why data is missing.

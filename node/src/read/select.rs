@@ -183,7 +183,9 @@ impl Pipeline {
 
     /// Makes its reads fail if data is missing.
     pub(crate) fn strict(mut self) -> Pipeline {
-        Arc::make_mut(&mut self.context.request).partial = PartialResponse::Refused;
+        if self.context.request.partial != PartialResponse::NotRequested {
+            Arc::make_mut(&mut self.context.request).partial = PartialResponse::Refused;
+        }
         self
     }
 

@@ -363,7 +363,9 @@ fn dashboards_and_alerts_ask_for_what_a_cluster_exposes() {
     wait_for_color("orange", &["Disks that may go"], &queries, prometheus);
     // Some metrics appear only in an outage.
     wait_for("a counted incomplete answer", LIMIT, || {
-        ask(&cluster.nodes[0], "a")?;
+        let form = [("query", "up".to_owned()), ("partial_response", "true".to_owned())];
+        let headers = [(write::TENANT_HEADER, "a")];
+        query::ask(cluster.nodes[0].at.http, "/api/v1/query", &form, &headers)?;
         let counted = query::instant(prometheus, "granary_query_incomplete_answers_total", None)?;
         counted.series().pop().ok_or("Prometheus has none".to_owned())
     });

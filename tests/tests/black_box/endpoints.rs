@@ -32,7 +32,7 @@ fn wait_rows(node: &Node, text: &str, label: &str, expected: &str) {
 }
 
 fn warnings_of(node: &Node, text: &str) -> String {
-    ask(node, "query", &[("query", text)]).expect("a response").warnings.join("\n")
+    query::partial(node.at.http, text, None).expect("a response").warnings.join("\n")
 }
 
 fn send(node: &Node, tenant: &str, pairs: &[(&str, &str)], time_ms: i64) {
@@ -178,7 +178,7 @@ fn only_the_queries_that_need_a_failed_store_warn_also_after_a_restart() {
             let warnings = warnings_of(node, &format!("up{{cluster='{cluster}'}}"));
             assert!(warnings.contains(own) && !warnings.contains(other), "{warnings}");
         }
-        let strict = ask(node, "query", &[("query", "up"), ("partial_response", "false")]);
+        let strict = ask(node, "query", &[("query", "up")]);
         assert!(strict.unwrap_err().contains(&killed));
     }
     let status = String::from_utf8(node.ask(&["status"]).stdout).unwrap();
@@ -203,7 +203,7 @@ fn a_bad_response_is_named_and_rules_wait_for_a_good_one() {
     wait_rows(node, "seen", "tenant_id", "a=1");
     for (fault, why) in [(Fault::CutShort, "truncation"), (Fault::DamagedChunk, "is damaged")] {
         sidecar.set(fault);
-        let answer = ask(node, "query", &[("query", "up")]).unwrap();
+        let answer = query::partial(node.at.http, "up", None).unwrap();
         assert!(answer.series().is_empty() && answer.warnings[0].contains(why), "{answer:?}");
     }
     wait_for("the group to wait", LIMIT, || {
@@ -248,10 +248,10 @@ fn lose_one_of_a_pair(is_indirect: bool) {
     let node = &cluster.nodes[0];
     wait_rows(node, "n", "tenant_id", "a=1");
     drop(first);
-    let strict = ask(node, "query", &[("query", "up"), ("partial_response", "false")]);
+    let strict = ask(node, "query", &[("query", "up")]);
     assert_eq!(strict.and_then(Answer::complete).map(|it| it.series().len()), Ok(1));
     for form in [&[("query", "up"), ("dedup", "false")][..], &[("query", "up{cluster='0'}")]] {
-        assert_eq!(ask(node, "query", form).map(|it| it.warnings.len()), Ok(1), "{form:?}");
+        assert!(ask(node, "query", form).unwrap_err().contains("may be incomplete"), "{form:?}");
     }
     wait_rows(node, &format!("count(timestamp(n) > {})", now_ms() / 1000), "none", "=1");
 }
@@ -265,7 +265,10 @@ fn a_label_name_that_prometheus_2_refuses_has_no_values_there() {
     wait_rows(node, "count(up)", "none", "=2");
     let values = ask(node, "label/service.name/values", &[]).unwrap();
     assert_eq!(values.complete().unwrap().data, json!(["api"]));
-    assert_eq!(ask(node, "label/job/values", &[]).unwrap().warnings.len(), 1);
+    assert_eq!(
+        ask(node, "label/job/values", &[("partial_response", "true")]).unwrap().warnings.len(),
+        1
+    );
 }
 
 #[test]
@@ -281,7 +284,15 @@ fn queries_and_rules_say_when_they_merge_shards() {
     }
     wait_rows(node, "sum(up)", "none", "=2");
     send(node, "a", &[("job", "x"), ("prometheus_replica", "k8s-shard-1-0")], now_ms());
-    assert!(warnings_of(node, "sum(up)").contains("k8s-shard-1-0"));
+    let copies = query::instant(node.at.http, "sum(up)", None).unwrap();
+    assert!(copies.warnings.concat().contains("k8s-shard-1-0"), "{copies:?}");
+    let time_ms = now_ms();
+    let parts = [("k8s-0", 3.0), ("k8s-shard-1-0", 5.0)].map(|(replica, value)| {
+        (labels(&[("__name__", "total"), ("prometheus_replica", replica)]), vec![(time_ms, value)])
+    });
+    assert!(write(node.at.write, Some("a"), &parts).unwrap().is_success());
+    let error = query::instant(node.at.http, "total", Some(time_ms)).unwrap_err();
+    assert!(error.contains("status 422") && error.contains("k8s-shard-1-0"), "{error}");
     wait_for("the rule's warning", LIMIT, || {
         let rules = ask(node, "rules", &[("tenant", "a")])?.data.to_string();
         rules.contains("k8s-shard-1-0").then_some(()).ok_or(rules)

@@ -83,9 +83,9 @@ fn config_check_needs_no_bucket_creates_nothing_and_shows_warnings() {
 #[test]
 fn flags_of_thanos_work_or_name_what_replaces_them() {
     let folder = tempfile::tempdir().expect("a temporary directory");
-    let line = "config print --no-query.partial-response --tsdb.retention=0d";
+    let line = "config print --no-query.distributed --tsdb.retention=0d";
     let printed = String::from_utf8(run(folder.path(), line).stdout).expect("text");
-    assert!(printed.contains("query.partial-response: \"false\"\n"), "{printed}");
+    assert!(printed.contains("query.distributed: \"false\"\n"), "{printed}");
     assert!(printed.contains("tsdb.retention: \"0\"\n"), "{printed}");
     let refused = run(folder.path(), "receive --store=a --receive.local-endpoint=b");
     assert_eq!(refused.status.code(), Some(2));

@@ -68,7 +68,7 @@ fn restore(directory: &Path, report: &Value, flags: &[&str]) -> (Cluster, String
 }
 
 fn warnings_before(node: &Node, report: &Value) -> String {
-    query::instant(node.at.http, METRIC, report["time_ms"].as_i64())
+    query::partial(node.at.http, METRIC, report["time_ms"].as_i64())
         .expect("a response")
         .warnings
         .join("\n")

@@ -55,7 +55,7 @@ fn is_near(found: &Value, expected: u64, percent: u64) -> bool {
 /// The first complete report that `is_ready`.
 fn usage_once(node: &Node, flags: &[&str], is_ready: impl Fn(&Value) -> bool) -> Value {
     wait_for("a report", WAIT_LIMIT, || {
-        let mut response = node.ask_json(&[&["usage"], flags].concat());
+        let mut response = node.ask_json(&[&["usage", "--allow-incomplete"], flags].concat());
         match response["warnings"].is_null() && is_ready(&response["data"]) {
             true => Ok(response["data"].take()),
             false => Err(response.to_string()),
@@ -303,7 +303,7 @@ fn selectors_marks_and_damage_apply_to_blocks() {
         serde_json::from_str(&http::send(cluster.nodes[0].at.http, &request).unwrap().body).unwrap()
     };
     let all = wait_for("the listing", WAIT_LIMIT, || {
-        let all = get("ops", "");
+        let all = get("ops", "partial_response=true");
         if all["data"]["rows_matched"] == 3 { Ok(all) } else { Err(all.to_string()) }
     });
     assert!(all["warnings"].to_string().contains("2 blocks were not measured"), "{all}");
@@ -347,10 +347,10 @@ fn without_a_bucket_a_report_has_all_disks_or_warns() {
     let own = usage(&cluster.nodes[1], &["--by=tenant", "--tenant=a"]);
     assert_eq!(column(&own, "tenant"), json!(["a"]));
     cluster.nodes[2].kill();
-    let warnings = cluster.nodes[0].ask_json(&["usage"])["warnings"].to_string();
+    let warnings =
+        cluster.nodes[0].ask_json(&["usage", "--allow-incomplete"])["warnings"].to_string();
     assert!(warnings.contains("did not report their blocks"), "{warnings}");
-    let strict = "/api/v1/status/usage?partial_response=false";
-    assert!(!http::get(cluster.nodes[0].at.http, strict).unwrap().is_success());
+    assert_eq!(http::get(cluster.nodes[0].at.http, "/api/v1/status/usage").unwrap().status, 503);
 }
 
 #[test]

@@ -211,7 +211,9 @@ fn cardinality_and_usage_cover_all_nodes_and_say_when_they_do_not() {
     }
     assert_eq!(refusals(&get(first, "user", USAGE)["tenants"][0]), json!({"rejected too_new": 1}));
     cluster.nodes[1].kill();
-    let warning = get(&cluster.nodes[0], "user", TSDB)["warnings"][0].to_string();
+    assert_eq!(send(cluster.nodes[0].at.http, "user", "", TSDB, &[]).status, 503);
+    let partial = format!("{TSDB}?partial_response=true");
+    let warning = get(&cluster.nodes[0], "user", &partial)["warnings"][0].to_string();
     assert!(warning.contains("the answer may be incomplete"), "{warning}");
 }
 

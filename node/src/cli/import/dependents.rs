@@ -38,6 +38,8 @@ pub(super) fn warn(
 ) {
     let tenant = scope.tenant.as_str();
     let found = Question::below_api(arguments, &["rules"]).and_then(|question| {
+        // Every node has the definitions, even if an evaluator is down.
+        let question = question.with("partial_response", "true");
         question.with("tenant", tenant).with("type", "record").answer_of::<ApiResponse<Groups>>()
     });
     let rules = match found {

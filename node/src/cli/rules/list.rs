@@ -53,7 +53,10 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    let mut question = Question::below_api(arguments, &["rules"])?.with("exclude_alerts", "true");
+    // The list shows which groups lack an evaluator.
+    let mut question = Question::below_api(arguments, &["rules"])?
+        .with("exclude_alerts", "true")
+        .with("partial_response", "true");
     if let Some(tenant) = arguments.get_one::<String>("tenant") {
         question = question.with("tenant", tenant);
     }

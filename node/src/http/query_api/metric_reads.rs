@@ -50,10 +50,9 @@ impl QueryApi {
             running.label_values(METRIC_NAME, &Vec::new(), times).await?;
         warnings.extend(omission);
         let gathered = rules.reporter.gather_queries(&scope, Question::Reads).await;
-        if !gathered.missing.is_empty() {
-            let missing = gathered.missing.len();
-            warnings
-                .insert(format!("the reads of {missing} nodes that did not respond are missing"));
+        if let missing @ 1.. = gathered.missing.len() {
+            let gap = format!("the reads of {missing} nodes that did not respond are missing");
+            warnings.extend(running.accept_gaps([gap].into())?);
         }
         let lost_until_ms = rules.reporter.reads_lost_until_ms().min(now_ms);
         let response = running.compute(move || {

@@ -42,6 +42,7 @@ impl QueryApi {
     ) -> Result<RunningQuery<'_>, ApiError> {
         let mut options = self.options(request, params)?;
         options.partial_response = false;
+        options.forbids_partial = true;
         options.reader = ReaderKind::Unattended;
         Ok(self.querier.admit(options).await?)
     }

@@ -70,6 +70,7 @@ impl QueryApi {
         options.partial_response = params
             .flag("partial_response", options.partial_response && !is_alert)?
             && !is_strict_user;
+        options.forbids_partial = is_strict_user;
         if is_alert || is_strict_user {
             options.reader = ReaderKind::Unattended;
         }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use actix_web::{HttpMessage, HttpRequest, HttpResponse, web};
+use actix_web::{HttpRequest, HttpResponse, web};
 use proto::Matcher;
 use serde::Serialize;
 use serde_json::json;
@@ -11,11 +11,11 @@ use serde_json::json;
 use super::QueryApi;
 use super::params::{Params, invalid, parse_selectors};
 use super::reply::{ApiError, found, json_body, respond, written};
-use crate::peer::reports::Reporter;
-use crate::read::TenantScope;
+use crate::peer::reports::{Gathered, Reporter};
+use crate::read::notices::PARTIAL_HINT;
+use crate::read::{QueryOptions, TenantScope};
 use crate::ruler::Ruler;
 use crate::ruler::status::{GroupStatus, RuleKind, RuleStatus, Statuses};
-use crate::server::guard::RefusesPartial;
 
 const NO_EVALUATOR: &str =
     "no node evaluates rules now: one needs to be ready, and to have the role rule";
@@ -98,11 +98,11 @@ impl QueryApi {
         }) else {
             return found(&answer(Vec::new(), &params)?, BTreeSet::from_iter(omission));
         };
+        let QueryOptions { partial_response, forbids_partial, .. } = options;
         // The slot bounds how many such answers are in memory.
         let running = self.querier.admit(options).await?;
-        let reports = rules.reporter.gather_rules(&scope).await.reports;
+        let Gathered { reports, missing } = rules.reporter.gather_rules(&scope).await;
         let ruler = rules.ruler.clone();
-        let is_strict = request.extensions().contains::<RefusesPartial>();
         let body = running.compute(move || {
             let Statuses { groups, warnings } =
                 ruler.merge_reports(&state, &scope, reports.iter().map(|(_, of)| &of.groups[..]));
@@ -113,8 +113,13 @@ impl QueryApi {
                 _ if state.rules.evaluators.nodes.is_empty() => Some(NO_EVALUATOR.to_owned()),
                 count => Some(format!("{count} groups move, or their evaluator did not answer")),
             };
-            if let Some(warning) = warning.as_ref().filter(|_| is_strict) {
-                return Err(ApiError::unavailable(warning));
+            match &warning {
+                Some(why) if forbids_partial => return Err(ApiError::unavailable(why)),
+                // If all nodes respond, none has alerts of such a group.
+                Some(why) if !partial_response && !missing.is_empty() => {
+                    return Err(ApiError::unavailable(format!("{why}. {PARTIAL_HINT}")));
+                }
+                _ => {}
             }
             let of_groups = groups.iter().filter_map(|group| group.warning.clone());
             let all = of_groups.chain(warnings).chain(warning).chain(of_files).chain(omission);

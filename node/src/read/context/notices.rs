@@ -13,6 +13,9 @@ use crate::codes::Code;
 const OF_A_KIND_MAX: usize = 8;
 /// Clients look for these words.
 const INCOMPLETE: &str = "the answer may be incomplete";
+/// Ends an error that the request could have turned into a warning. The web UI and the commands
+/// look for the name of the parameter.
+pub(crate) const PARTIAL_HINT: &str = "To get the result with a warning, set partial_response=true";
 /// Version 0.5 looks for these words.
 const COARSER: &str = "raw samples may be gone for some of the time";
 
@@ -48,7 +51,10 @@ pub(crate) enum Notice {
     NotDeduplicated { label: String },
     /// Two senders with identical labels write to one series.
     InterleavedSenders,
-    /// These values of a replica label name shards, and not the servers of an HA pair.
+    /// These values of a replica label name shards, and not the servers of an HA pair. Their
+    /// samples look like copies, as of a target that both scrape.
+    ShardsAgree { label: String, values: [String; 2] },
+    /// The same, but their samples differ, as do the parts of a recorded sum.
     ShardsMerged { label: String, values: [String; 2] },
     /// A counter would show a false reset or jump where an export changes its server.
     ServersDisagree { series: String },
@@ -71,7 +77,8 @@ pub(crate) enum Notice {
 pub(crate) enum ReaderKind {
     /// PromQL and lookups over HTTP.
     Query,
-    /// The same for a client that ignores warnings, such as Grafana's alert rules or KEDA.
+    /// The same for a client that ignores warnings, such as Grafana's alert rules or KEDA. It would
+    /// also act on a mistyped retention, of which a query only warns.
     Unattended,
     /// A warning becomes the rule's last error.
     Rule,
@@ -90,6 +97,13 @@ pub(crate) enum ReaderKind {
     Maintenance,
 }
 
+impl ReaderKind {
+    /// Whether `partial_response=true` turns all errors of its column into warnings.
+    pub(crate) fn has_choice(self) -> bool {
+        matches!(self, ReaderKind::Query | ReaderKind::Unattended)
+    }
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoticeEffect {
     /// The reader's data is right all the same, or it never gets this notice.
@@ -102,7 +116,8 @@ pub(crate) enum NoticeEffect {
     Avoid,
 }
 
-/// A reader that cannot carry a warning must get right data or an error.
+/// A result that is known to be wrong is an error. A reader that cannot carry a warning must get
+/// right data or an error.
 #[rustfmt::skip]
 fn effects(notice: &Notice) -> [NoticeEffect; 10] {
     use Notice::*;
@@ -116,16 +131,18 @@ fn effects(notice: &Notice) -> [NoticeEffect; 10] {
         Coarser { .. } =>           [Info, Info, No,   Warn, Warn, No,   No,   Warn, No,   No],
         CoarserForCluster =>        [No,   No,   No,   No,   No,   No,   No,   Warn, Fail, No],
         CoarserAtEndpoint { .. } => [Info, Info, No,   Warn, Warn, No,   No,   No,   No,   No],
-        NeedsRaw =>                 [Warn, Fail, Warn, Warn, No,   No,   No,   No,   No,   No],
-        ShortRange { .. } =>        [Warn, Fail, Warn, Warn, No,   No,   No,   No,   No,   No],
-        Conflict =>                 [Warn, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
-        FalseReset =>               [Warn, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
-        LostWindows =>              [Warn, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
-        OnlyMeans =>                [Warn, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
-        ShardsMerged { .. } =>      [Warn, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
-        NotRestored { .. } =>       [Warn, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
+        NeedsRaw =>                 [Fail, Fail, Warn, Warn, No,   No,   No,   No,   No,   No],
+        ShortRange { .. } =>        [Fail, Fail, Warn, Warn, No,   No,   No,   No,   No,   No],
+        Conflict =>                 [Fail, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
+        FalseReset =>               [Fail, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
+        LostWindows =>              [Fail, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
+        OnlyMeans =>                [Fail, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
+        ShardsAgree { .. } =>       [Warn, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
+        ShardsMerged { .. } =>      [Fail, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
+        NotRestored { .. } =>       [Fail, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
         // The ruler waits for a switch itself. Federation sends each sample with its time.
-        Switching =>                [Warn, Fail, No,   Warn, Warn, Fail, No,   Warn, Fail, No],
+        Switching =>                [Fail, Fail, No,   Warn, Warn, Fail, No,   Warn, Fail, No],
+        // The operator has asked for a shorter retention.
         PendingCutoff { .. } =>     [Warn, Fix,  Fix,  Fix,  Fix,  Fix,  Fix,  Warn, Fix,  Fix],
         BlocksCutOff { .. } =>      [Warn, Fail, Fail, Warn, Warn, Fail, No,   Warn, Fail, No],
         // Readers that say that they compute rates get a continuous counter.
@@ -223,6 +240,12 @@ impl fmt::Display for Notice {
             Notice::InterleavedSenders => f.write_str(
                 "rates may be inexact: two senders with identical labels seem to write to the same \
                  series; give each its own value of a replica label (--query.replica-label)",
+            ),
+            Notice::ShardsAgree { label, values: [first, second] } => write!(
+                f,
+                "shards are merged as if they were an HA pair, and their values agree: series of \
+                 {first} and {second} differ only in {label}, so only one of them counts; give \
+                 each shard an external label of its own. dedup=false reads them apart"
             ),
             Notice::ShardsMerged { label, values: [first, second] } => write!(
                 f,
@@ -346,7 +369,7 @@ mod tests {
         let all = Notices::from_iter(many.chain([Notice::Conflict, Notice::Conflict]));
         assert_eq!(all.iter().count(), OF_A_KIND_MAX + 1);
         assert_eq!(
-            Vec::from_iter(all.with(NoticeEffect::Warn, ReaderKind::Query)),
+            Vec::from_iter(all.with(NoticeEffect::Fail, ReaderKind::Query)),
             [&Notice::Conflict]
         );
     }

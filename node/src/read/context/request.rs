@@ -6,6 +6,7 @@ use cluster::ClusterState;
 use proto::TenantName;
 use proto::tombstones::Tombstones;
 
+use super::notices::PARTIAL_HINT;
 use super::{LabelRules, ReaderKind, Sources, TenantScope};
 use crate::tenants::label_policy::LabelPolicy;
 
@@ -44,6 +45,16 @@ impl ReaderRequest {
         }
     }
 
+    /// The text of an error that a partial response would have as a warning.
+    pub(crate) fn refusal(&self, why: String) -> String {
+        match self.partial {
+            PartialResponse::NotRequested => format!("{why}. {PARTIAL_HINT}"),
+            PartialResponse::Refused | PartialResponse::OnlyLosses | PartialResponse::Accepted => {
+                why
+            }
+        }
+    }
+
     /// Whether a rule group reads its `source_tenants`.
     pub(crate) fn is_of_sources(&self) -> bool {
         matches!(self.across, Some((_, Across::Sources(_))))
@@ -61,6 +72,8 @@ impl ReaderRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PartialResponse {
     Refused,
+    /// Refused, but the request could ask for it.
+    NotRequested,
     /// Only if the samples are lost, so that a later attempt would not find them either.
     OnlyLosses,
     Accepted,

@@ -62,7 +62,7 @@ pub struct QueryOptions {
     pub replica_labels: Vec<String>,
     /// The coarsest resolution to read; 0 for raw samples.
     pub resolution_max_ms: i64,
-    /// Whether an incomplete answer has warnings, instead of being an error.
+    /// Whether an incomplete or wrong result has warnings, instead of being an error.
     pub partial_response: bool,
     /// Time limit, the wait for a slot included. `--query.timeout` caps it.
     pub timeout: Duration,
@@ -86,6 +86,8 @@ pub struct QueryOptions {
     pub(crate) reads_bucket: bool,
     /// Whether a result may lack samples that are lost, even without `partial_response`.
     pub(crate) accepts_losses: bool,
+    /// Whether the user or the route ignores `partial_response=true`, so no error suggests it.
+    pub(crate) forbids_partial: bool,
     /// Whether a range query may reuse the steps of an earlier one.
     pub(crate) uses_cache: bool,
 }
@@ -159,6 +161,7 @@ impl Querier {
             staged: None,
             reads_bucket: true,
             accepts_losses: false,
+            forbids_partial: false,
             uses_cache: false,
         }
     }
@@ -224,6 +227,9 @@ impl Querier {
             partial: match (options.partial_response, options.accepts_losses) {
                 (true, _) => PartialResponse::Accepted,
                 (false, true) => PartialResponse::OnlyLosses,
+                (false, false) if options.reader.has_choice() && !options.forbids_partial => {
+                    PartialResponse::NotRequested
+                }
                 (false, false) => PartialResponse::Refused,
             },
             across: options.across.map(|across| (options.scope, across)),

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 use super::workspace::{PieceSettings, QuerySpace};
 use super::{QueryParts, ResultCache, caching, distributed};
 use crate::metrics::Reason;
-use crate::read::context::notices::{Notices, ReaderKind::Unattended};
+use crate::read::context::notices::Notices;
 use crate::read::context::{
     Notice, NoticeEffect, PartialResponse, QuerySlot, ReadError, ReaderRequest, Selectors,
     TimeRange,
@@ -42,7 +42,7 @@ pub enum QuerierError {
     /// The limits file forbids the query.
     #[error("{0}")]
     Blocked(String),
-    /// The result may be wrong, and the reader has no way to show a warning.
+    /// The result may be wrong, and the reader does not accept a warning.
     #[error("{0}")]
     Inexact(String),
     /// Somebody has canceled the query.
@@ -213,17 +213,20 @@ impl RunningQuery<'_> {
         step: impl Future<Output = Result<T, impl Into<QuerierError>>>,
     ) -> Result<T, QuerierError> {
         let found = self.in_time(step).await?.map_err(|error| self.counted(error.into()))?;
-        let ReaderRequest { reader, partial, .. } = self.request();
-        match self.slot().notices().with(NoticeEffect::Fail, *reader).next() {
-            None => Ok(found),
-            // An alert rule has asked for warnings with `partial_response=true`.
-            _ if (*reader, *partial) == (Unattended, PartialResponse::Accepted) => Ok(found),
-            // A later attempt succeeds.
-            Some(it @ (Notice::Switching | Notice::NotRestored { .. })) => {
-                Err(self.counted(ReadError::Unavailable(it.to_string()).into()))
-            }
-            Some(it) => Err(self.counted(QuerierError::Inexact(it.to_string()))),
+        let request = self.request();
+        if request.partial == PartialResponse::Accepted && request.reader.has_choice() {
+            return Ok(found);
         }
+        let notices = self.slot().notices();
+        let Some(notice) = notices.with(NoticeEffect::Fail, request.reader).next() else {
+            return Ok(found);
+        };
+        let why = request.refusal(notice.to_string());
+        Err(self.counted(match notice {
+            // A later attempt succeeds.
+            Notice::Switching | Notice::NotRestored { .. } => ReadError::Unavailable(why).into(),
+            _ => QuerierError::Inexact(why),
+        }))
     }
 
     /// Shows the query as failed in the lists and the log.

@@ -87,7 +87,7 @@ impl RunningQuery<'_> {
         Ok((sums.await??, warnings))
     }
 
-    /// The warnings for the gaps of a report, or an error with `partial_response=false`.
+    /// The warnings for the gaps of a report, or an error without `partial_response=true`.
     pub(crate) fn accept_gaps(&self, gaps: BTreeSet<String>) -> Result<Vec<String>, ReadError> {
         let context = &self.pipeline.context;
         Ok(context.report(context.accept_missing(gaps.into_iter().map(Notice::Incomplete), false)?))

@@ -1,7 +1,10 @@
 //! Finds series in which the merge has treated two shards of a Prometheus as an HA pair.
 //!
 //! Separating them would be a guess: shards that record a rule each have a part of its result, but
-//! shards that scrape the same target have copies. So the reader gets a warning. See ADR 0048.
+//! shards that scrape the same target have copies. So the reader gets a notice, which says
+//! whether their values agree. See ADR 0048.
+
+mod agreement;
 
 use std::collections::BTreeMap;
 
@@ -21,6 +24,9 @@ const RECEIVER_LABEL: &str = "receive_replica";
 const HANDOVER_MS_MAX: i64 = 5 * 60_000;
 /// After a stale marker, the other server of a pair follows within this time.
 const PARTNER_MS_MAX: i64 = 60_000;
+/// Values are compared for about a day at a time, which bounds the memory.
+const SLICE_MS: u64 = 86_400_000;
+const SLICES_MAX: u64 = 64;
 
 /// The server that a replica label names.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -94,7 +100,8 @@ impl ShardSpan<'_> {
 }
 
 impl MergedSeries {
-    /// Returns a notice if two shards have the same series at the same time.
+    /// Returns a notice if two shards have the same series at the same time. Values that differ in
+    /// one series outweigh all that agree.
     pub(super) fn merged_shards(&self, rules: &LabelRules) -> Option<Notice> {
         self.further.first()?;
         // For each part, maps the numbers of its replica label pairs to servers.
@@ -110,7 +117,8 @@ impl MergedSeries {
         if all.all(|server| server.shard == FIRST_SHARD) {
             return None;
         }
-        (0..self.len()).filter(|at| !self.series[*at].further.is_empty()).find_map(|index| {
+        let mut agreeing = None;
+        for index in (0..self.len()).filter(|at| !self.series[*at].further.is_empty()) {
             proto::throttle::point();
             let copies = Vec::from_iter(self.copies(index).filter_map(|copy| {
                 let group = self.group(copy);
@@ -118,13 +126,45 @@ impl MergedSeries {
                 let own = numbers.filter_map(|it| servers[copy.part as usize].get(it)).copied();
                 Some((own.chain(ShardServer::hidden_in(group)).max()?, copy))
             }));
-            copies.iter().find(|it| it.0.shard != copies[0].0.shard)?;
+            if copies.iter().all(|it| it.0.shard == copies[0].0.shard) {
+                continue;
+            }
             let spans = self.shard_spans(&copies);
-            let mut all = spans.array_windows().filter(|[a, b]| a.server.shard != b.server.shard);
-            let [one, other] = all.find(|[a, b]| !a.hands_over_to(b))?;
-            let both = [one.server.min(other.server), one.server.max(other.server)];
-            let values = both.map(|server| server.value.to_owned());
-            Some(Notice::ShardsMerged { label: both[1].label.to_owned(), values })
+            let all = spans.array_windows().filter(|[a, b]| a.server.shard != b.server.shard);
+            for [one, other] in all.filter(|[a, b]| !a.hands_over_to(b)) {
+                let both = [one.server.min(other.server), one.server.max(other.server)];
+                let label = both[1].label.to_owned();
+                let values = both.map(|server| server.value.to_owned());
+                if !self.shards_agree(&copies, [one, other]) {
+                    return Some(Notice::ShardsMerged { label, values });
+                }
+                agreeing.get_or_insert(Notice::ShardsAgree { label, values });
+            }
+        }
+        agreeing
+    }
+
+    /// Compares the values where two spans meet. The first one does not end later.
+    fn shards_agree(
+        &self,
+        copies: &[(ShardServer<'_>, CopyAt)],
+        both: [&ShardSpan<'_>; 2],
+    ) -> bool {
+        let begun_ms = both[0].start_ms.max(both[1].start_ms);
+        let first_ms = begun_ms.min(both[0].end_ms).saturating_sub(HANDOVER_MS_MAX);
+        let last_ms = begun_ms.max(both[0].end_ms).saturating_add(HANDOVER_MS_MAX);
+        let length_ms = last_ms.abs_diff(first_ms);
+        let slices = (length_ms / SLICE_MS).clamp(1, SLICES_MAX);
+        (0..slices).all(|slice| {
+            let [start_ms, end_ms] = [slice, slice + 1]
+                .map(|at| first_ms.saturating_add_unsigned(length_ms / slices * at));
+            let [one, other] = both.map(|span| {
+                let own = copies.iter().filter(|it| it.0.shard == span.server.shard);
+                let chunks = own.flat_map(|it| self.chunks(it.1));
+                let chunks = chunks.filter(|chunk| chunk.encoding != ENCODING_EXEMPLARS);
+                agreement::points(chunks, TimeRange { start_ms, end_ms })
+            });
+            agreement::agree(&one, &other)
         })
     }
 
@@ -170,10 +210,10 @@ mod tests {
     use super::super::merge;
     use super::*;
 
-    /// Each character is a minute, with a sample, a stale marker `x`, or nothing.
+    /// Each character is a minute, with a digit, a stale marker `x`, or nothing.
     fn series(replica: &str, minutes: &str) -> SeriesChunks {
         let samples = (0..).zip(minutes.chars()).filter(|(_, it)| *it != ' ').map(|(at, it)| {
-            (at * 60_000, if it == 'x' { f64::from_bits(STALE_NAN_BITS) } else { 1.0 })
+            (at * 60_000, it.to_digit(10).map_or(f64::from_bits(STALE_NAN_BITS), f64::from))
         });
         SeriesChunks {
             tenant: TenantName::new("a").unwrap(),
@@ -209,6 +249,26 @@ mod tests {
                 merge(parts, &rules, &mut Interner::default(), Workers::one(), &Arc::default());
             let notice = merged.unwrap().merged_shards(&rules);
             assert_eq!(notice.is_some(), warns, "{replica}: {first:?} and {second:?}");
+        }
+    }
+
+    #[test]
+    fn a_difference_in_one_series_or_on_one_day_outweighs_all_that_agree() {
+        let rules = LabelRules { replica_labels: vec!["replica".to_owned()], ..<_>::default() };
+        let days = "1".repeat(3 * 1440);
+        let once = format!("{}2{}", &days[..2000], &days[2001..]);
+        for (last, do_agree) in [(&days, true), (&once, false)] {
+            let all = [("a", "k8s-0", &days), ("b", "k8s-0", last)];
+            let others = ["a", "b"].map(|name| (name, "k8s-shard-1-0", &days));
+            let all = all.into_iter().chain(others).map(|(name, replica, minutes)| SeriesChunks {
+                labels: Labels::from_pairs([("__name__", name), ("replica", replica)]).unwrap(),
+                ..series(replica, minutes)
+            });
+            let parts = vec![PackedSeries::pack(all)];
+            let merged =
+                merge(parts, &rules, &mut Interner::default(), Workers::one(), &Arc::default());
+            let notice = merged.unwrap().merged_shards(&rules).unwrap();
+            assert_eq!(matches!(notice, Notice::ShardsAgree { .. }), do_agree, "{notice}");
         }
     }
 }

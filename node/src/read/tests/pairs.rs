@@ -94,6 +94,8 @@ impl PairNode {
         block_on(async {
             let mut options = self.0.options(TenantScope::All);
             options.resolution_max_ms = 300_000;
+            // The tests also check the values behind a notice.
+            options.partial_response = true;
             let running = self.0.admit(options).await.unwrap();
             running.evaluate(text.to_owned(), times, points_of).await.unwrap()
         })

@@ -58,27 +58,28 @@ fn row(condition: Condition) -> [Cell; Route::ALL.len()] {
     match condition {
         //                     PromQL       rules   samples          lookups
         Healthy =>            [O, O, O, O,  O, O,   O, O, O, O, O,   O, O, O, O, O, O, O, O],
-        NodeDown =>           [W, W, F, F,  F, F,   F, F, F, W, F,   W, W, W, W, W, W, W, W],
+        NodeDown =>           [F, F, W, F,  F, F,   F, F, F, W, F,   F, F, F, F, W, W, W, W],
         EndpointLeftOut =>    [W, W, W, W,  W, W,   W, O, O, W, W,   W, W, W, W, W, W, W, W],
         Downsampled =>        [I, I, I, I,  O, W,   O, O, O, O, O,   O, O, O, O, O, O, O, O],
         Coarser =>            [I, I, I, I,  O, W,   W, O, O, W, O,   O, O, O, O, W, W, W, O],
         CoarserForCluster =>  [O, O, O, O,  O, O,   O, O, O, W, F,   O, O, O, O, W, W, W, O],
         CoarserAtEndpoint =>  [I, I, I, I,  O, W,   W, O, O, O, O,   O, O, O, O, O, O, O, O],
-        NeedsRaw =>           [W, W, W, F,  W, W,   O, O, O, O, O,   W, W, W, W, O, O, O, O],
-        ShortRange =>         [W, W, W, F,  W, W,   O, O, O, O, O,   W, W, W, W, O, O, O, O],
-        Conflict =>           [W, W, W, F,  W, W,   W, F, F, W, F,   W, W, W, W, W, W, W, O],
-        FalseReset =>         [W, W, W, F,  W, W,   F, F, F, W, F,   W, W, W, W, W, W, W, O],
-        LostWindows =>        [W, W, W, F,  W, W,   F, F, F, W, F,   W, W, W, W, W, W, W, O],
-        OnlyMeans =>          [W, W, W, F,  W, W,   F, F, F, W, F,   W, W, W, W, W, W, W, O],
+        NeedsRaw =>           [F, F, W, F,  W, W,   O, O, O, O, O,   F, F, F, F, O, O, O, O],
+        ShortRange =>         [F, F, W, F,  W, W,   O, O, O, O, O,   F, F, F, F, O, O, O, O],
+        Conflict =>           [F, F, W, F,  W, W,   W, F, F, W, F,   F, F, F, F, W, W, W, O],
+        FalseReset =>         [F, F, W, F,  W, W,   F, F, F, W, F,   F, F, F, F, W, W, W, O],
+        LostWindows =>        [F, F, W, F,  W, W,   F, F, F, W, F,   F, F, F, F, W, W, W, O],
+        OnlyMeans =>          [F, F, W, F,  W, W,   F, F, F, W, F,   F, F, F, F, W, W, W, O],
         NotDeduplicated =>    [W, W, W, W,  O, O,   O, O, O, O, O,   W, W, W, W, O, O, O, O],
         InterleavedSenders => [W, W, W, W,  W, W,   O, O, O, O, O,   W, W, W, W, O, O, O, O],
-        // Only samples show these two.
-        ShardsMerged =>       [W, W, W, F,  W, W,   W, F, F, W, F,   O, O, O, O, O, O, O, O],
-        Switching =>          [W, W, W, F,  O, W,   W, F, O, W, F,   O, O, O, O, O, O, O, O],
+        // Only samples show these three.
+        ShardsAgree =>        [W, W, W, F,  W, W,   W, F, F, W, F,   O, O, O, O, O, O, O, O],
+        ShardsMerged =>       [F, F, W, F,  W, W,   W, F, F, W, F,   O, O, O, O, O, O, O, O],
+        Switching =>          [F, F, W, F,  O, W,   W, F, O, W, F,   O, O, O, O, O, O, O, O],
         ServersDisagree =>    [O, O, O, O,  O, O,   W, O, O, O, O,   O, O, O, O, O, O, O, O],
         SplitByLabel =>       [W, W, W, W,  W, W,   O, O, O, W, O,   W, W, W, W, W, W, W, O],
         SplitByTenant =>      [W, W, W, W,  O, O,   O, O, O, W, O,   W, W, W, W, W, W, W, O],
-        NotRestored =>        [W, W, W, F,  W, W,   W, F, F, W, F,   W, W, W, W, W, W, W, O],
+        NotRestored =>        [F, F, W, F,  W, W,   W, F, F, W, F,   F, F, F, F, W, W, W, O],
         Deletion =>           [H, H, H, H,  H, H,   H, H, H, H, H,   H, H, H, H, H, H, H, H],
         Correction =>         [H, H, H, H,  H, H,   H, H, H, H, H,   H, H, H, H, H, H, H, H],
         // Like those of Prometheus, lookups list a series until its samples are erased.
@@ -129,6 +130,7 @@ fn condition_of(notice: &Notice) -> Condition {
         Notice::OnlyMeans => Condition::OnlyMeans,
         Notice::NotDeduplicated { .. } => Condition::NotDeduplicated,
         Notice::InterleavedSenders => Condition::InterleavedSenders,
+        Notice::ShardsAgree { .. } => Condition::ShardsAgree,
         Notice::ShardsMerged { .. } => Condition::ShardsMerged,
         Notice::ServersDisagree { .. } => Condition::ServersDisagree,
         Notice::Switching => Condition::Switching,
@@ -210,6 +212,19 @@ async fn an_alert_that_accepts_partial_responses_gets_warnings_but_no_pending_cu
         let received = routes::partial_grafana_rule(&condition.node(false)).await.unwrap();
         assert_eq!(received.has_warning, has_warning, "{condition:?}");
         assert!(has_warning || received.data.contains("early"), "{}", received.data);
+    }
+}
+
+#[actix_web::test]
+async fn an_error_names_the_parameter_where_that_has_an_effect() {
+    tokio::time::pause();
+    for (&condition, is_split) in Condition::ALL.iter().flat_map(|it| [(it, false), (it, true)]) {
+        for &route in Route::ALL {
+            if let Err(error) = route.read(&condition.node(is_split)).await {
+                let is_named = error.contains("partial_response=true");
+                assert_eq!(is_named, route.reader().has_choice(), "{route:?}: {error}");
+            }
+        }
     }
 }
 

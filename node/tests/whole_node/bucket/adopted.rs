@@ -103,6 +103,8 @@ impl Answered {
         let replicas = ["receive", "prometheus_replica"].map(|label| ("replicaLabels[]", label));
         let params = params.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let base = format!("http://{node}{}", self.path);
+        let params = params.filter(|it| it.0 != "partial_response");
+        let params = params.chain(warns.then_some(("partial_response", "true")));
         let url = reqwest::Url::parse_with_params(&base, params.chain(replicas)).expect("a URL");
         let text = wait_for(url.as_str(), |text| {
             text.contains("\"success\"") && text.contains("\"warnings\"") == warns

@@ -45,7 +45,11 @@ fn a_single_node_on_a_new_disk_warns_until_the_deletions_are_restored() {
     assert_flagged(node, &format!("granary cluster restore {id}"));
     let form = [("query", "recorded".to_owned()), ("match[]", "m".to_owned())];
     for path in ["query", "series", "labels", "label/n/values"] {
-        let found = query::ask_by_get(node.at.http, &format!("/api/v1/{path}"), &form, &[]);
+        let path = format!("/api/v1/{path}");
+        let error = query::ask_by_get(node.at.http, &path, &form, &[]).unwrap_err();
+        assert!(error.contains(&id) && error.contains("partial_response=true"), "{path}: {error}");
+        let form = [&form[..], &[("partial_response", "true".to_owned())]].concat();
+        let found = query::ask_by_get(node.at.http, &path, &form, &[]);
         assert!(found.as_ref().unwrap().warnings.concat().contains(&id), "{path}: {found:?}");
     }
     let export = ["export", "--tenant=default-tenant", "--format=openmetrics", "-"];

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use tests::clock::{pause, wait_for};
+use tests::query::Answer;
 
 use super::{History, LIMIT, RESOLUTIONS_MS};
 use super::{assert_bucket_is_whole, compact_now, plan, raw_samples};
@@ -30,10 +31,10 @@ fn copies_become_one_block_in_each_resolution_and_answers_stay_the_same() {
     wait_for("all sources to be deleted", LIMIT, || {
         turn += 1;
         let history = &histories[turn % histories.len()];
-        let answer = history.ask(&cluster.nodes[turn % cluster.nodes.len()], 0).unwrap();
-        // On a busy machine a list gets stale within ten of these short intervals.
-        if !answer.warnings.iter().any(|warning| warning.contains(STALE_LIST)) {
-            history.assert_is_in(&answer.complete().unwrap());
+        match history.ask(&cluster.nodes[turn % cluster.nodes.len()], 0) {
+            // On a busy machine a list gets stale within ten of these short intervals.
+            Err(error) if error.contains(STALE_LIST) => {}
+            answer => history.assert_is_in(&answer.and_then(Answer::complete).unwrap()),
         }
         pause(BETWEEN_QUERIES);
         histories.iter().try_for_each(|history| history.has_only(&cluster, &RESOLUTIONS_MS))

@@ -135,10 +135,14 @@ impl Site {
             ("end", seconds(self.start_ms + graph.last * MINUTE_MS)),
             ("step", format!("{}m", graph.step)),
             ("max_source_resolution", graph.resolution.to_owned()),
-            ("partial_response", "false".to_owned()),
+            ("partial_response", "true".to_owned()),
         ];
         let address = self.cluster.nodes[node].at.http;
-        wait_for("a response", LIMIT, || query::ask(address, "/api/v1/query_range", &form, &[]))
+        wait_for("a response that lacks no data", LIMIT, || {
+            let answer = query::ask(address, "/api/v1/query_range", &form, &[])?;
+            let warnings = answer.warnings.concat();
+            if warnings.contains("may be incomplete") { Err(warnings) } else { Ok(answer) }
+        })
     }
 
     fn values(&self, graph: Graph<'_>) -> Values {

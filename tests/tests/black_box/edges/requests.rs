@@ -109,8 +109,9 @@ fn a_lone_query_node_counts_incomplete_answers_and_refuses_writes() {
     assert_eq!(write_with(&cluster.nodes[0], write::RECEIVE, &[]).status, 204);
     cluster.nodes[0].kill();
     let node = &cluster.nodes[1];
-    for (path, handler) in [("query?query=up", "query"), ("labels", "labels")] {
-        let answer = ask(node.at.http, "GET", &format!("/api/v1/{path}"), &[]);
+    for (path, handler) in [("query?query=up&", "query"), ("labels?", "labels")] {
+        assert_eq!(ask(node.at.http, "GET", &format!("/api/v1/{path}"), &[]).status, 503);
+        let answer = ask(node.at.http, "GET", &format!("/api/v1/{path}partial_response=true"), &[]);
         assert!(answer.body.contains("the answer may be incomplete"), "{answer:?}");
         let name = "granary_query_incomplete_answers_total";
         wait_metric(node, &format!("{name}{{handler=\"{handler}\"}} 1"));

@@ -144,16 +144,51 @@ fn a_block_covers_each_spelling_and_api_and_the_log_says_who_asked() {
 }
 
 #[test]
-fn a_user_can_have_partial_responses_refused() {
+fn only_a_request_that_asks_for_it_gets_a_partial_response() {
     let mut cluster = start("write: {}", &[]);
     let series = [write::labels(&[("__name__", "m")])];
     assert_eq!(send(&cluster.nodes[0], "a", "a", &series).status, 204);
     assert_eq!(stored(&cluster.nodes[0], "admin_a", "m"), series);
+    let group = b"{name: g, rules: [{alert: A, expr: m}]}";
+    let rules = ["POST", "/config/v1/rules/n"];
+    assert!(request(cluster.nodes[0].at.http, "a", rules, &[], group).unwrap().is_success());
+    let evaluator = wait_for("an evaluator", LIMIT, || {
+        let listed = get(&cluster.nodes[0], "a", "/api/v1/rules");
+        let name = &listed["data"]["groups"][0]["evaluator"];
+        cluster.nodes.iter().position(|node| *name == node.name).ok_or(listed.to_string())
+    });
+    cluster.nodes.swap(evaluator, 1);
     cluster.nodes[1..].iter_mut().for_each(Node::kill);
     let node = &cluster.nodes[0];
-    let partial = instant(node, "a", "m");
-    assert!(partial.status == 200 && partial.body.contains("warnings"), "{partial:?}");
-    for path in ["query?query=m", "query?query=m&partial_response=true", "labels"] {
-        assert_eq!(call(node, "admin_a", "GET", &format!("/api/v1/{path}")).status, 503, "{path}");
+    for path in [
+        "query?query=m",
+        "query_range?query=m&start=0&end=4000000000&step=1000000",
+        "query_exemplars?query=m",
+        "series?match[]=m",
+        "labels?",
+        "label/job/values?",
+        "metadata?",
+        "status/tsdb?",
+        "status/usage?",
+        "status/metric_names_stats?",
+        "rules?",
+        "alerts?",
+    ] {
+        let path = format!("/api/v1/{path}");
+        let refused = call(node, "a", "GET", &path);
+        assert_eq!(refused.status, 503, "{path}: {}", refused.body);
+        assert!(refused.body.contains("set partial_response=true"), "{path}: {}", refused.body);
+        let path = format!("{path}&partial_response=true");
+        assert!(get(node, "a", &path)["warnings"][0].is_string(), "{path}");
+        let forbidden = call(node, "admin_a", "GET", &path);
+        assert_eq!(forbidden.status, 503, "{path}: {}", forbidden.body);
+        assert!(!forbidden.body.contains("partial_response"), "{path}: {}", forbidden.body);
     }
+    let login = format!("--http.config.file={}", cluster.folder().join("login.yml").display());
+    let refused = node.ask(&["query", "m", &login]);
+    assert!(!refused.status.success() && refused.stdout.is_empty(), "{refused:?}");
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("add --allow-incomplete"));
+    let allowed = node.ask(&["query", "m", "--allow-incomplete", &login]);
+    assert!(allowed.status.success(), "{allowed:?}");
+    assert!(String::from_utf8_lossy(&allowed.stderr).contains("warning: the answer may be"));
 }

@@ -38,7 +38,7 @@ pub(super) fn caveats(notices: &Notices) -> Vec<HeaderValue> {
     let missing = notices.iter().filter(|notice| notice.is_missing_data());
     for notice in missing.chain(notices.with(NoticeEffect::Warn, ReaderKind::Export)) {
         let caveat = match notice {
-            Notice::ShardsMerged { .. } => Caveat::ShardsMerged,
+            Notice::ShardsAgree { .. } | Notice::ShardsMerged { .. } => Caveat::ShardsMerged,
             Notice::NotRestored { .. } => Caveat::NotRestored,
             Notice::ServersDisagree { .. } => Caveat::FalseResets,
             _ if notice.is_coarser() => Caveat::Downsampled,

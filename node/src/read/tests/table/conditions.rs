@@ -52,6 +52,7 @@ listed! {
         OnlyMeans,
         NotDeduplicated,
         InterleavedSenders,
+        ShardsAgree,
         ShardsMerged,
         Switching,
         ServersDisagree,
@@ -167,7 +168,10 @@ impl Condition {
         let own = FakeReplica { changes: changes.clone(), ..self.replica() };
         // These come with other samples. The cache must notice all other conditions without that.
         if self.injected().is_some()
-            || matches!(self, Condition::SentTenantLabel | Condition::ShardsMerged)
+            || matches!(
+                self,
+                Condition::SentTenantLabel | Condition::ShardsAgree | Condition::ShardsMerged
+            )
         {
             changes.add(&tenant(), MIDNIGHT_MS..=NOW_MS);
         }
@@ -186,7 +190,6 @@ impl Condition {
             tenant_header: "X-Team".to_owned(),
             settings: QueryConfig {
                 replica_labels: vec!["prometheus_replica".to_owned()],
-                partial_response: true,
                 timeout: Duration::from_secs(60),
                 lookback: Duration::from_secs(300),
                 samples_max: 1_000_000,
@@ -207,7 +210,7 @@ impl Condition {
         match self {
             Condition::Correction => late.push((REVISION_LABEL, "1")),
             Condition::SentTenantLabel => late.push(("tenant_id", "c1")),
-            Condition::ShardsMerged => {
+            Condition::ShardsAgree | Condition::ShardsMerged => {
                 let other = [&late[..], &[("prometheus_replica", "k8s-shard-1-0")]].concat();
                 all.push(("a", other, MIDNIGHT_MS + 60_000));
                 late.push(("prometheus_replica", "k8s-0"));
@@ -218,7 +221,9 @@ impl Condition {
         all.push(("b", [&early[..], &[("foreign", "1")]].concat(), NOW_MS));
         let mut replica = FakeReplica::default();
         for (tenant, labels, time_ms) in all {
-            replica.add(tenant, &labels, &[(time_ms, 1.0)]);
+            let differs =
+                self == Condition::ShardsMerged && labels.iter().any(|it| it.1 == "k8s-0");
+            replica.add(tenant, &labels, &[(time_ms, if differs { 2.0 } else { 1.0 })]);
             replica.add_exemplar(tenant, &labels, time_ms);
         }
         replica

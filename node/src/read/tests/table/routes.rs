@@ -37,7 +37,8 @@ listed! {
     Route {
         Instant,
         Range,
-        Strict,
+        /// With `partial_response=true`.
+        Partial,
         GrafanaRule,
         Rule,
         Backfill,
@@ -78,7 +79,7 @@ type Outcome = Result<Received, String>;
 impl Route {
     pub(super) fn reader(self) -> ReaderKind {
         match self {
-            Route::Instant | Route::Range | Route::Strict | Route::Exemplars => ReaderKind::Query,
+            Route::Instant | Route::Range | Route::Partial | Route::Exemplars => ReaderKind::Query,
             Route::Series | Route::LabelNames | Route::LabelValues => ReaderKind::Query,
             Route::GrafanaRule => ReaderKind::Unattended,
             Route::Rule => ReaderKind::Rule,
@@ -102,7 +103,7 @@ impl Route {
         let request = match self {
             Route::Instant => get(&query),
             Route::Range => get(&range),
-            Route::Strict => get(&format!("{query}&partial_response=false")),
+            Route::Partial => get(&format!("{query}&partial_response=true")),
             Route::GrafanaRule => get(&query).insert_header(("FromAlert", "true")),
             Route::Rule => return rule(node).await,
             Route::Backfill => return backfill(node).await,

@@ -170,13 +170,13 @@ fn downsampled_copies_are_joined_and_lost_raw_blocks_are_missed() {
         ("sum(pod)", start_ms + 179 * MINUTE_MS, "1"),
     ];
     assert_values(node, &table);
-    let late = ask(node, "count_over_time(late[1d])", end_ms, "1h").unwrap();
-    assert!(late.warnings[0].contains("overlapping copies"), "{:?}", late.warnings);
+    let late = ask(node, "count_over_time(late[1d])", end_ms, "1h").unwrap_err();
+    assert!(late.contains("overlapping copies"), "{late}");
 
     for block in blocks(&cluster.bucket()).iter().filter(|block| block.resolution_ms() == 0) {
         std::fs::remove_dir_all(&block.folder).unwrap();
     }
     compact_now(&cluster);
-    let answer = ask(node, "pg_up", start_ms + MINUTE_MS, "0s").unwrap();
-    assert!(answer.warnings.iter().any(|text| text.contains("vanished")), "{:?}", answer.warnings);
+    let error = ask(node, "pg_up", start_ms + MINUTE_MS, "0s").unwrap_err();
+    assert!(error.contains("vanished"), "{error}");
 }
