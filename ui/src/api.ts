@@ -132,6 +132,9 @@ export const loginOffer = observable<{ url: string; password: boolean } | null>(
 /** With these, a node that has its own login does not make the browser ask for a password. */
 export const UI_HEADERS = { 'x-granary-ui': 'true' };
 
+/** For suggestions and the views, which help most during an outage, and show its warnings. */
+export const PARTIAL = { partial_response: 'true' };
+
 /** Runs a query. Without a time, the node takes its own now. */
 export function evaluate(request: Request, signal: AbortSignal, more?: Params): Promise<Answer> {
   const { options, window } = request;
@@ -199,7 +202,7 @@ export function labelNames(params: Params): Promise<Names> {
 
 /** The metadata of each metric family. */
 export async function metadata(tenant: string): Promise<Map<string, Metadata>> {
-  const found = envelope(`api/v1/metadata?${formOf({ tenant })}`, {});
+  const found = envelope(`api/v1/metadata?${formOf({ tenant, ...PARTIAL })}`, {});
   // A user whom selectors restrict gets none.
   const { data } = await found.catch((error: unknown) => {
     if (error instanceof ApiError && error.kind === 'forbidden') return { data: {} };
@@ -251,7 +254,7 @@ async function post(path: string, form: URLSearchParams, signal: AbortSignal): P
 
 async function strings(path: string, params: Params): Promise<Names> {
   // Browsing must not make metrics look used.
-  const form = formOf({ ...params, count_as_read: 'false' });
+  const form = formOf({ ...params, ...PARTIAL, count_as_read: 'false' });
   const { data, warnings } = await envelope(`${path}?${form}`, {});
   return { names: texts(data), warnings: texts(warnings) };
 }

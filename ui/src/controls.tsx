@@ -45,7 +45,7 @@ export function AnswerSettings(props: { panel: Panel }) {
       />
       <Switch
         label="Partial response"
-        hint="Return a result with a warning if some data is unavailable"
+        hint="Show an incomplete or wrong result with a warning, instead of an error"
         on={partial}
         onChange={(on) => panel.change({ partial: on })}
       />

@@ -8,6 +8,9 @@ import { formatDuration } from './time';
 /** Begin warnings and hints of the language; any other warning means that data is missing. */
 const LANGUAGE = /^PromQL (warning|info): ?/;
 
+/** Ends an error in place of which the node would send a partial response. */
+const OFFER = / ?To get the result with a warning, set partial_response=true$/;
+
 /** A difference between the clocks which graphs that end now would show. */
 const CLOCK_DIFFERENCE_MS = 30_000;
 
@@ -70,12 +73,22 @@ export function Notices(props: Props) {
 }
 
 /** An error in place of an answer. */
-export function ErrorNotice(props: { error: ApiError; expr: string; onGo(offset: number): void }) {
-  const { error, expr, onGo } = props;
+export function ErrorNotice(props: {
+  error: ApiError;
+  expr: string;
+  onGo(offset: number): void;
+  onPartial(): void;
+}) {
+  const { error, expr, onGo, onPartial } = props;
   return (
     <>
       <Notice kind="error" title={`Error (${error.kind})`}>
-        <Message text={error.message} expr={expr} onGo={onGo} />
+        <Message text={error.message.replace(OFFER, '')} expr={expr} onGo={onGo} />
+        {OFFER.test(error.message) && (
+          <button type="button" class="link" onClick={onPartial}>
+            Show the partial result
+          </button>
+        )}
       </Notice>
       <Notices expr={expr} warnings={error.warnings} infos={[]} onGo={onGo} />
     </>

@@ -156,7 +156,11 @@ function Result(props: { panel: Panel }) {
   return (
     <>
       {outcome.kind === 'error' ? (
-        <ErrorNotice error={outcome.error} {...about} />
+        <ErrorNotice
+          error={outcome.error}
+          onPartial={() => panel.change({ partial: true })}
+          {...about}
+        />
       ) : (
         <Notices warnings={outcome.answer.warnings} infos={outcome.answer.infos} {...about} />
       )}

@@ -28,6 +28,7 @@ class Client extends HTTPPrometheusClient {
       const url = new URL(String(input), document.baseURI);
       if (tenant !== '') url.searchParams.set('tenant', tenant);
       url.searchParams.set('count_as_read', 'false');
+      url.searchParams.set('partial_response', 'true');
       return cachedFetch(url.href);
     };
     super({ url: '', apiPrefix: 'api/v1', httpMethod: 'GET', fetchFn });

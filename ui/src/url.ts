@@ -64,7 +64,7 @@ export const DEFAULTS: PanelOptions = {
   end: null,
   step: null,
   dedup: true,
-  partial: true,
+  partial: false,
   tenant: '',
   resolution: '',
   refresh: null,
@@ -121,7 +121,7 @@ function readOption(panel: PanelOptions, name: string, value: string): void {
       panel.dedup = value !== '0';
       break;
     case 'partial_response':
-      panel.partial = value !== '0';
+      panel.partial = value === '1';
       break;
     case 'tenant':
       panel.tenant = value;

@@ -62,10 +62,15 @@ const cases = {
     await page.getByText('HTTP 502').waitFor();
   },
 
-  async 'an incomplete answer says so'(page, base) {
+  async 'an incomplete result shows only after a click, and says so'(page, base) {
     await page.goto(`${base}/graph`);
     await execute(page, 'rate(up[5m])');
+    await notice(page, 'error').getByText('n2 is down.', { exact: true }).waitFor();
+    assert.equal(await page.locator('table').count(), 0);
+    await page.screenshot({ path: path.join(folder, 'refused.png') });
+    await page.getByRole('button', { name: 'Show the partial result' }).click();
     await notice(page, 'incomplete').waitFor();
+    assert.match(page.url(), /g0\.partial_response=1/);
     assert.match(await notice(page, 'incomplete').innerText(), /may be incomplete[^]*n2/);
     assert.equal(await page.locator('.badge').innerText(), 'incomplete');
     assert.match(await notice(page, 'info').innerText(), /might not be a counter/);
@@ -133,16 +138,16 @@ const cases = {
     assert.deepEqual(await rows(page), [['{tenant_id="b"}', '1']]);
     await page.getByRole('switch', { name: 'Deduplication' }).click();
     await page.getByRole('switch', { name: 'Partial response' }).click();
-    await page.waitForFunction(() => location.search.includes('g0.partial_response=0'));
+    await page.waitForFunction(() => location.search.includes('g0.partial_response=1'));
     await page.waitForFunction(() => document.querySelector('.panel').ariaBusy === 'false');
     const last = asked.filter(({ path: route }) => route === '/api/v1/query').at(-1).params;
     assert.equal(last.get('tenant'), 'b');
     assert.equal(last.get('dedup'), 'false');
-    assert.equal(last.get('partial_response'), 'false');
-    assert.match(page.url(), /g0\.deduplicate=0&g0\.partial_response=0&g0\.tenant=b/);
+    assert.equal(last.get('partial_response'), 'true');
+    assert.match(page.url(), /g0\.deduplicate=0&g0\.partial_response=1&g0\.tenant=b/);
     await page.goBack();
     await page.waitForFunction(
-      () => document.querySelectorAll('.settings input:checked').length === 1,
+      () => document.querySelectorAll('.settings input:checked').length === 0,
     );
   },
 

@@ -118,6 +118,13 @@ function instant(query, params, response, good) {
         error: 'invalid parameter "query": 1:4: parse error: unexpected end of input',
       });
     case 'rate(up[5m])':
+      if (params.get('partial_response') !== 'true') {
+        return json(response, 503, {
+          status: 'error',
+          errorType: 'unavailable',
+          error: 'n2 is down. To get the result with a warning, set partial_response=true',
+        });
+      }
       return good(vector([[{ job: 'node' }, 0.1]]), {
         warnings: ['ring default: node n2 (10.0.0.2:10901) did not answer; its range is missing'],
         infos: ['PromQL info: metric might not be a counter: "up" (1:6)'],

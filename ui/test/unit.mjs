@@ -65,7 +65,7 @@ test('addresses', () => {
       end: Date.UTC(2026, 0, 2),
       step: 15,
     },
-    { ...url.DEFAULTS, expr: 'up', dedup: false, partial: false, tenant: 'ä b' },
+    { ...url.DEFAULTS, expr: 'up', dedup: false, partial: true, tenant: 'ä b' },
   ];
   assert.deepEqual(url.decodePanels(url.encodePanels(panels)), panels);
   const thanos = '?g3.expr=up&g3.tab=1&g3.stacked=0&g3.moment_input=2026-01-02%2000%3A00%3A00&x=1';

@@ -2,7 +2,7 @@
 
 import type { ComponentChildren } from 'preact';
 import { useMemo, useState } from 'preact/hooks';
-import { getJson } from '../api';
+import { getJson, PARTIAL } from '../api';
 import { parseValue, shortNumber } from '../format';
 import { Notice, Notices } from '../notices';
 import { SeriesName } from '../series';
@@ -59,7 +59,11 @@ export function Alerts() {
     <Frame
       title="Alerts"
       tenant={tenant}
-      poll={usePoll(href('api/v1/rules', { tenant }), tenant ? REFRESH_MS : REFRESH_ALL_MS, load)}
+      poll={usePoll(
+        href('api/v1/rules', { tenant, ...PARTIAL }),
+        tenant ? REFRESH_MS : REFRESH_ALL_MS,
+        load,
+      )}
       controls={
         <>
           <TenantField key={tenant} tenant={tenant} />

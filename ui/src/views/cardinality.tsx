@@ -1,6 +1,6 @@
 /** The view of the series in memory: by tenant, metric, label and label pair. */
 
-import { getJson } from '../api';
+import { getJson, PARTIAL } from '../api';
 import { labelName } from '../format';
 import { Notices } from '../notices';
 import { withEnded } from '../selectors';
@@ -34,7 +34,7 @@ export function Cardinality() {
   const tenant = param('tenant');
   const selector = param('selector');
   const limit = chosen<string>('limit', LIMITS);
-  const path = href('api/v1/status/tsdb', { tenant, limit, 'match[]': selector });
+  const path = href('api/v1/status/tsdb', { tenant, limit, 'match[]': selector, ...PARTIAL });
   return (
     <Frame
       title="Cardinality"

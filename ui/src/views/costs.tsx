@@ -1,6 +1,6 @@
 /** The view of what series cost, who reads them, and what a rule would save. */
 
-import { getJson } from '../api';
+import { getJson, PARTIAL } from '../api';
 import { Switch } from '../controls';
 import { labelName, metricSelector } from '../format';
 import { Notice, Notices } from '../notices';
@@ -93,7 +93,7 @@ export function Usage() {
     limit: chosen<string>('limit', LIMITS),
   };
   const preview: Params = rule === 'drop' ? { drop: 'true' } : { keep: rule };
-  const path = href('api/v1/status/usage', { ...asked, ...preview });
+  const path = href('api/v1/status/usage', { ...asked, ...preview, ...PARTIAL });
   const poll = usePoll(path, REFRESH_MS, async (path, signal) => {
     return { ...(await getJson<{ data: Report; warnings?: string[] }>(path, signal)), asked };
   });

@@ -1,7 +1,7 @@
 /** Splits the chart of usage by the largest rows of the report, or by the kind of block. */
 
 import { useEffect, useState } from 'preact/hooks';
-import { getJson } from '../api';
+import { getJson, PARTIAL } from '../api';
 import { narrowed } from '../selectors';
 import { href } from './address';
 import type { Asked, Report, Row } from './costs';
@@ -21,7 +21,8 @@ function byKind({ ranges }: Report): Layer[] {
 }
 
 async function get(params: Partial<Asked>, signal: AbortSignal): Promise<Report> {
-  return (await getJson<{ data: Report }>(href('api/v1/status/usage', params), signal)).data;
+  const path = href('api/v1/status/usage', { ...params, ...PARTIAL });
+  return (await getJson<{ data: Report }>(path, signal)).data;
 }
 
 async function largestRows(report: Report, asked: Asked, signal: AbortSignal): Promise<Row[]> {

@@ -1,6 +1,6 @@
 /** The metrics with the most series: how they have grown, and when they were last read. */
 
-import { clockAhead, getJson, queryWith } from '../api';
+import { clockAhead, getJson, PARTIAL, queryWith } from '../api';
 import { metricSelector } from '../format';
 import { withEnded } from '../selectors';
 import { graphHref, href } from './address';
@@ -73,9 +73,9 @@ export function Metrics(props: Props) {
   const names = top.map(({ name }) => name.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'));
   const series = selector || `{__name__=~${JSON.stringify(names.sort().join('|') || 'up')}}`;
   const query = `count by (__name__) (${series})`;
-  const form = href('', { query, tenant, dedup: 'false', count_as_read: 'false' });
+  const form = href('', { query, tenant, dedup: 'false', count_as_read: 'false', ...PARTIAL });
   const history = usePoll(form, GROWTH_REFRESH_MS, loadHistory);
-  const path = href('api/v1/status/metric_names_stats', { tenant, limit: READS_LIMIT });
+  const path = href('api/v1/status/metric_names_stats', { tenant, limit: READS_LIMIT, ...PARTIAL });
   const reads = usePoll(path, READS_REFRESH_MS, getJson<Reads>);
   const known = history.busy ? undefined : history.data;
   const records = new Map(reads.data?.records.map((record) => [record.metricName, record]));
