@@ -43,6 +43,7 @@ mod run;
 #[cfg(test)]
 mod scenarios;
 mod senders;
+mod strictness;
 mod takeover;
 mod trace;
 mod violation;

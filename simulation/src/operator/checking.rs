@@ -15,6 +15,7 @@ use super::{Result, Run, TENANTS};
 use crate::Violation;
 use crate::client::percent_encoded;
 use crate::host::{HTTP_PORT, Host};
+use crate::strictness::{self, PARTIAL};
 use crate::world::clock::EPOCH_MS;
 
 pub const DAY_MS: i64 = 86_400_000;
@@ -43,7 +44,7 @@ fn is_permitted(restriction: Restriction, shown: &Shown) -> bool {
 }
 
 impl Question {
-    fn call(self, restriction: Restriction, host: &Host, now_ms: i64) -> Call {
+    fn call(self, restriction: Restriction, host: &Host, now_ms: i64, is_strict: bool) -> Call {
         let (path, tenant) = match self {
             Question::Samples(tenant, after_ms) => {
                 let query = percent_encoded(&format!("m[{}ms]", now_ms - after_ms));
@@ -62,7 +63,8 @@ impl Question {
             Question::Users(tenant) => ("label/user/values?limit=0".to_owned(), tenant),
         };
         let tenant = tenant.map(|tenant| format!("&tenant={tenant}")).unwrap_or_default();
-        let mut request = Request::get(format!("/api/v1/{path}{tenant}&tenant_label=true"));
+        let partial = if is_strict { String::new() } else { format!("&{PARTIAL}") };
+        let mut request = Request::get(format!("/api/v1/{path}{tenant}{partial}&tenant_label=true"));
         if matches!(self, Question::ServersForAlert) {
             request = request.header("FromAlert", "true");
         }
@@ -80,7 +82,7 @@ pub fn seconds(time_ms: i64) -> String {
 }
 
 impl Run {
-    /// Asks all nodes side by side. Returns the warnings and errors.
+    /// Asks all nodes side by side, half of the time for a partial response. Returns the warnings and errors.
     pub(super) fn ask(&mut self, hosts: &[Arc<Host>], all: &[Question]) -> Result<Vec<String>> {
         self.ask_under(None, hosts, all)
     }
@@ -92,17 +94,25 @@ impl Run {
         all: &[Question],
     ) -> Result<Vec<String>> {
         let now_ms = self.site.now_ms();
-        let asked =
-            Vec::from_iter(hosts.iter().flat_map(|host| all.iter().map(move |q| (host, *q))));
-        let calls = asked.iter().map(|(host, question)| question.call(restriction, host, now_ms));
+        let asked = hosts.iter().flat_map(|host| all.iter().map(move |q| (host, *q)));
+        let asked = Vec::from_iter(asked.map(|(host, question)| {
+            let is_alert = matches!(question, Question::ServersForAlert);
+            (host, question, is_alert || self.random.percent(50))
+        }));
+        let calls = asked.iter().map(|(host, question, is_strict)| {
+            question.call(restriction, host, now_ms, *is_strict)
+        });
         let replies = self.site.send_all(calls.collect())?;
         let mut troubles = Vec::new();
-        for ((host, question), reply) in asked.into_iter().zip(replies) {
+        for ((host, question, is_strict), reply) in asked.into_iter().zip(replies) {
             if !reply.is_success() {
                 troubles.push(reply.text());
                 continue;
             }
             let response = reply.json();
+            if is_strict {
+                strictness::judge(&host.name, &response)?;
+            }
             let warnings = response["warnings"].as_array().map_or(&[][..], Vec::as_slice);
             troubles.extend(warnings.iter().map(Value::to_string));
             let judged = self.judge(question, restriction, &response);

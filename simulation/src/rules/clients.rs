@@ -189,7 +189,7 @@ pub async fn ask_node(
     limit: Duration,
     trace: &SharedTrace,
 ) -> Option<Vec<Series>> {
-    let path = format!("/api/v1/{path}partial_response=false&query={}", percent_encoded(query));
+    let path = format!("/api/v1/{path}query={}", percent_encoded(query));
     let body: Value = serde_json::from_slice(&get(node, &path, limit, trace).await?).ok()?;
     let all = body["data"]["result"].as_array()?.iter().map(|series| {
         let values = series["values"].as_array()?.iter();

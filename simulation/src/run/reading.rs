@@ -20,6 +20,7 @@ use crate::invariants::i09_bucket_whole::{DELETED_TENANT, is_of_deleted_tenant};
 use crate::invariants::i16_corruption::{Damage, check_failed, check_noticed};
 use crate::model::{Aggregation, Shape};
 use crate::random::Random;
+use crate::strictness::{self, PARTIAL};
 use crate::violation::Violation;
 use crate::world::clock::{EPOCH_MS, true_ms};
 
@@ -263,7 +264,12 @@ async fn answer_of(host: usize, shared: &SharedCell, question: &Question) -> Opt
     let tenants = question.tenants.iter().flatten();
     let of_tenant: String = tenants.map(|name| format!(",{TENANT_LABEL}=\"{name}\"")).collect();
     let query = format!("{{__name__=~\".+\"{of_tenant}}}[{range_ms}ms]");
-    let body = get(host, shared, &query, question.to_ms).await?;
+    // A query for everything also finds damage, so it must not end at the first gap.
+    let options = match question.tenants {
+        Some(_) => "dedup=false".to_owned(),
+        None => format!("dedup=false&{PARTIAL}"),
+    };
+    let body = get_with(host, shared, &query, question.to_ms, &options).await?;
     let reply = Reply::parse(&body).ok()?;
     let mut answer = reply.answer(TENANT_LABEL, true_ms()).ok()?;
     answer.series.retain(|series| series.key.tenant.as_str() != DELETED_TENANT);
@@ -293,14 +299,35 @@ async fn get_with(
     post(host, shared, "/api/v1/query", form).await
 }
 
+/// Every other query asks for a partial response, unless its form does so already.
 pub(super) async fn post(
     host: usize,
     shared: &SharedCell,
     path: &str,
-    form: String,
+    mut form: String,
 ) -> Option<Bytes> {
+    if !form.contains(PARTIAL) {
+        let mut shared = shared.borrow_mut();
+        if shared.asks_for_partial {
+            form = format!("{form}&{PARTIAL}");
+        }
+        shared.asks_for_partial ^= true;
+    }
+    let is_strict = !form.contains(PARTIAL);
     let request = Request::post(path).header("content-type", "application/x-www-form-urlencoded");
-    send(host, shared, request.body(Full::new(Bytes::from(form))).ok()?).await
+    match exchange(host, shared, request.body(Full::new(Bytes::from(form))).ok()?).await? {
+        Ok(body) if is_strict => {
+            let mut shared = shared.borrow_mut();
+            let response = serde_json::from_slice(&body).ok()?;
+            let judged = strictness::judge(&shared.hosts[host].name, &response);
+            shared.keep_violation(judged);
+            Some(body)
+        }
+        Ok(body) => Some(body),
+        Err(body) => {
+            strictness::as_empty_result(&body).filter(|_| is_strict).map(|it| it.to_string().into())
+        }
+    }
 }
 
 /// Sends a query to a node. Returns the body of the answer; `None` if the query failed.
@@ -309,18 +336,27 @@ pub async fn send(
     shared: &SharedCell,
     request: Request<Full<Bytes>>,
 ) -> Option<Bytes> {
+    exchange(host, shared, request).await?.ok()
+}
+
+/// The body of a success or of an error; `None` if the node does not respond.
+async fn exchange(
+    host: usize,
+    shared: &SharedCell,
+    request: Request<Full<Bytes>>,
+) -> Option<Result<Bytes, Bytes>> {
     let (node, trace) = {
         let shared = shared.borrow();
         (shared.hosts[host].name.clone(), shared.trace.clone())
     };
     let answer = client::send(&node, HTTP_PORT, request, QUERY_LIMIT, &trace).await;
     match answer {
-        Ok(answer) if answer.status == 200 => Some(answer.body),
+        Ok(answer) if answer.status == 200 => Some(Ok(answer.body)),
         Ok(answer) => {
             trace.event(format!("{node} answers a query with status {}", answer.status));
             let body = String::from_utf8_lossy(&answer.body);
             shared.borrow_mut().keep_violation(check_failed(&node, answer.status, &body));
-            None
+            Some(Err(answer.body))
         }
         Err(lost) => {
             trace.event(format!("{node} does not answer a query: {lost}"));

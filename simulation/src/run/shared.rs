@@ -82,6 +82,8 @@ pub struct SharedState {
     pub trace: SharedTrace,
     /// Number of pushes by the status of their answer; 0 is no answer.
     pub statuses: BTreeMap<u16, u64>,
+    /// Whether the next query that has the choice asks for a partial response.
+    pub asks_for_partial: bool,
     /// Queries without a usable answer.
     pub queries_lost: u64,
     /// Number of hosts that founded the cluster.
@@ -118,6 +120,7 @@ impl SharedState {
             hosts,
             trace,
             statuses: BTreeMap::new(),
+            asks_for_partial: false,
             queries_lost: 0,
             founders,
             acked: Vec::new(),
