@@ -348,8 +348,8 @@ fn cluster() -> Command {
         .about("Recover from one surviving node after most voters are permanently lost")
         .long_about(
             "Recover from one surviving node after most voters are permanently lost.\n\n\
-             Without a quorum, all writes fail and all queries warn that they may be\n\
-             incomplete. This makes one node the only voter of a new cluster with the old\n\
+             Without a quorum, all writes and queries fail.\n\
+             This makes one node the only voter of a new cluster with the old\n\
              members and hashrings. Stop the node first, and run this on its machine.",
         )
         .arg(

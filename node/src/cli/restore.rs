@@ -62,7 +62,7 @@ fn report(rebuilt: &Rebuilt) -> String {
     }
     text += &section(TO_BE_DELETED, &rebuilt.to_be_deleted);
     if !rebuilt.losses.is_empty() {
-        text += "\nQueries warn of the missing samples, and rule groups that no alert needs \
+        text += "\nQueries of the missing samples fail, and rule groups that no alert needs \
                  wait, until you run:\n";
     }
     for ring in &rebuilt.losses {

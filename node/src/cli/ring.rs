@@ -107,16 +107,15 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                 let hashring = printable(&accepted.hashring);
                 if accepted.damaged {
                     return format!(
-                        "queries still warn about the damage in hashring {hashring}: a \
+                        "queries still fail for the damage in hashring {hashring}: a \
                          node is down, busy, cannot write or runs an earlier release; check \
                          `granary status`, and repeat this command\n"
                     );
                 }
                 let mut text =
-                    format!("queries no longer warn about the loss in hashring {hashring}\n");
+                    format!("queries no longer fail for the loss in hashring {hashring}\n");
                 if accepted.damaged_in_bucket > 0 {
-                    text +=
-                        "they still warn about blocks in the bucket: see `granary bucket show`\n";
+                    text += "they still fail for blocks in the bucket: see `granary bucket show`\n";
                 }
                 text
             })

@@ -24,7 +24,7 @@ const OTHER_BUCKET: &str = "The cluster has recently used another bucket without
 const UNKNOWN: &str = "This node cannot tell which blocks the bucket lacks: it has no earlier \
     list, or listing took too long.\n";
 const GIVEN_UP: &str = "Nodes upload the blocks that they still have. The claim gives up the rest, \
-    and queries stop warning.\n";
+    and queries stop failing.\n";
 
 /// Response of `GET /api/v1/granary/bucket/claim`.
 #[derive(Deserialize)]
@@ -117,7 +117,7 @@ impl Preview {
             format!(
                 "The claim takes it from cluster {}, last seen at {time}.\n\
                  That cluster can then no longer use it, and its deletions apply here too.\n\
-                 The samples that it had not uploaded are given up. To have queries warn of them,\n\
+                 The samples that it had not uploaded are given up. To have queries fail for them,\n\
                  run `granary cluster restore` instead.\n",
                 printable(from)
             )

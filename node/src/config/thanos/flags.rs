@@ -176,7 +176,7 @@ pub(super) const FLAGS: &[(&str, &str)] = &[
     ),
     (
         "endpoint-strict store store-strict",
-        "use --endpoint: a query always warns of an endpoint that is down. A node reads its own \
+        "use --endpoint: a query always reports an endpoint that is down. A node reads its own \
          cluster and the bucket without one",
     ),
     (
