@@ -62,6 +62,20 @@ impl Code {
     }
 }
 
+/// Whether another cluster warns of something that does not make its response wrong. Version 0.7
+/// sends these too, so they have no code.
+pub(crate) fn is_remark(warning: &str) -> bool {
+    [
+        "older samples are hidden: the retention",
+        "older samples are missing: the retention",
+        "series may be split or count twice: ",
+        "tenants of which you may read only some series are left out: ",
+        "shards are merged as if they were an HA pair, and their values agree: ",
+    ]
+    .iter()
+    .any(|start| warning.starts_with(start))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;

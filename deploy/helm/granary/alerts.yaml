@@ -174,7 +174,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: >-
-            Query results may have been missing samples. Run a query and read its warning.
+            Query results may have been missing samples. Run a query and read its error.
           runbook_url: https://example.org/granary/runbooks#granaryanswersincomplete
 
       - alert: GranaryDiskFull

@@ -401,7 +401,7 @@ impl Backups {
             generation,
             "the disks were restored from snapshots that are older than the bucket. The cluster \
              has restored its rules, routes, deletions and history from the bucket. Samples that \
-             were not uploaded are lost, and queries warn of that until `granary ring accept-loss`"
+             were not uploaded are lost, and their queries fail until `granary ring accept-loss`"
         );
         let state = self.cluster.state();
         for gap in state.gaps(&backup) {

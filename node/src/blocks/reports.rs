@@ -64,7 +64,7 @@ pub(super) fn missing_blocks(listing: &Listing, options: &ReadOptions) -> Vec<St
     shortened(listing.vanished_by_tenant(options).into_iter().map(|(tenant, amount)| {
         format!(
             "{} blocks of tenant {tenant} between {} and {}, which `granary bucket show` names. \
-             Queries warn until they are back, or until `granary bucket claim` accepts the loss",
+             Queries fail until they are back, or until `granary bucket claim` accepts the loss",
             amount.blocks,
             time(amount.from_ms),
             time(amount.until_ms)

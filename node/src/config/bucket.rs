@@ -154,8 +154,8 @@ pub(super) const BUCKET: Section = Section {
             example: "1m",
             help: "How often to list the bucket and retry failed uploads.",
             more: "A local block is deleted only after it has been in the bucket for ten times \
-                this long, so that every node has listed it. A node with an older listing adds \
-                a warning to its responses.",
+                this long, so that every node has listed it. A node with an older listing \
+                fails the queries that need the bucket.",
             hidden: false,
             set: |config, values| values.put(&mut config.store.sync_interval, duration),
             get: |config| vec![duration_text(config.store.sync_interval)],

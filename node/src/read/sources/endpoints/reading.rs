@@ -22,8 +22,9 @@ use super::store::Store;
 use super::unpacking::{Unpacked, Unpacker};
 use super::{Endpoints, Surroundings};
 use crate::codes::Code::{NotDeleted, OnlyDownsampled};
+use crate::codes::is_remark;
 use crate::read::context::{
-    EndpointReach, Fetched, Notice, ReadContext, ReadError, TenantScope, TimeRange,
+    EndpointReach, Fetched, Notice, ReadContext, ReadError, ReaderKind, TenantScope, TimeRange,
 };
 
 /// A year of one series that is scraped every five seconds fits.
@@ -217,7 +218,14 @@ impl StoresRead<'_> {
         let why = match self.in_time(store).await {
             Ok(parts) => {
                 let sent = parts.iter().flat_map(|it| &it.warnings);
-                let warnings = sent.map(|text| format!("warns: {text}")).collect();
+                // What would not fail a query of this cluster does not fail one across clusters.
+                let is_query = self.context.request.reader == ReaderKind::Query;
+                let (remarks, sent): (Vec<_>, _) = sent.partition(|it| is_query && is_remark(it));
+                self.context.slot.note(remarks.iter().map(|text| Notice::EndpointLeftOut {
+                    address: store.address.clone(),
+                    why: format!("warns: {text}"),
+                }));
+                let warnings = sent.iter().map(|text| format!("warns: {text}")).collect();
                 return Ok(StoreReply { parts, warnings });
             }
             Err(ReadError::Unavailable(why)) => format!("could not be read ({why})"),

@@ -41,9 +41,11 @@ fn a_typo_that_can_be_withdrawn_changes_no_rule_and_no_export() {
     let group = format!("{{name: g, interval: 1s, rules: [{{record: r, expr: '{COUNT}'}}]}}");
     fs::write(&rules, format!("groups: [{group}]")).unwrap();
     let history = History::of_last_days("a", 8);
+    let store_api = tests::ports::free();
     let cluster = start(1, &file, |flags| {
         replace_delay(flags, "1h");
         flags.push(format!("--rule-file=a={}", rules.display()));
+        flags.push(format!("--thanos.address={store_api}"));
     });
     let node = &cluster.nodes[0];
     let samples = send_counter(node, &history) as f64;
@@ -56,6 +58,11 @@ fn a_typo_that_can_be_withdrawn_changes_no_rule_and_no_export() {
     assert!(hidden.warnings.concat().contains("rules of tenant a were shortened"), "{hidden:?}");
     let recent = query::instant(node.at.http, "sum(count_over_time(c[4d]))", None).unwrap();
     assert_eq!(recent.warnings, [""; 0]);
+    let global = tests::ClusterPlan::of(1).flag(&format!("--endpoint=*={store_api}")).start();
+    let global = global.nodes[0].at.http;
+    let remote = wait_for("a response", LIMIT, || query::instant(global, COUNT, None));
+    assert_eq!(value_of(&remote), Some(samples / 4.0));
+    assert!(remote.warnings.concat().contains("rules of tenant a were shortened"), "{remote:?}");
 
     let form = [("query", COUNT.to_owned())];
     let alert = query::ask(node.at.http, "/api/v1/query", &form, &[("FromAlert", "true")]);
