@@ -386,6 +386,16 @@ pub(crate) fn is_throttled(error: &StorageError) -> bool {
     ["429 Too Many Requests", "503 Service Unavailable"].iter().any(|code| text.contains(code))
 }
 
+/// Whether the store has responded with an error that waiting does not cure, as it does for an
+/// object whose encryption key is disabled, or whose bytes it has lost.
+pub(crate) fn is_error_status(error: &StorageError) -> bool {
+    let StorageError::Bucket { source, .. } = error else { return false };
+    let text = with_causes(source);
+    ["400 Bad Request", "409 Conflict", "500 Internal Server Error"]
+        .iter()
+        .any(|status| text.contains(status))
+}
+
 fn invalid(message: String) -> StorageError {
     StorageError::Invalid(format!("objstore configuration: {message}"))
 }

@@ -1,12 +1,13 @@
 //! Tells a block that the store does not hand out from a store that hands out nothing.
 
 use futures::StreamExt;
+use object_store::ObjectStore;
 use object_store::path::Path as ObjectPath;
-use object_store::{ObjectStore, ObjectStoreExt};
 use ulid::Ulid;
 
 use super::listing::ListedBlock;
 use super::object_path;
+use super::pages::Pages;
 use crate::StorageError;
 use crate::block::format::{INDEX_FILE, segment_path};
 
@@ -25,11 +26,11 @@ pub(super) async fn is_refused(store: &dyn ObjectStore, ulid: Ulid, error: &Stor
 }
 
 /// Whether the store hands out each file of a block. HEAD would succeed for archived ones, too.
-pub(super) async fn serves_all_files(store: &dyn ObjectStore, block: &ListedBlock) -> bool {
+pub(super) async fn serves_all_files(pages: &Pages, block: &ListedBlock) -> bool {
     let mut names: Vec<String> = (0..block.segments.len() as u32).map(segment_path).collect();
     names.push(INDEX_FILE.to_owned());
     for name in names {
-        if store.get_range(&object_path(block.ulid, &name), 0..1).await.is_err() {
+        if pages.get_range(block.ulid, &object_path(block.ulid, &name), 0..1).await.is_err() {
             return false;
         }
     }

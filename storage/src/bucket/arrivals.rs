@@ -52,6 +52,13 @@ impl Listing {
         self.arrivals.strays_until_ms
     }
 
+    /// The end of the last block that may have samples of nodes, whether it is there or not.
+    pub fn samples_of_nodes_until_ms(&self) -> Option<i64> {
+        let vanished = self.vanished.blocks.iter().map(|gone| &gone.block);
+        let all = self.blocks.values().map(|block| block.as_ref()).chain(vanished);
+        all.filter(|it| it.has_only_samples_of_nodes() || !it.has_meta).map(|it| it.max_time).max()
+    }
+
     /// Records since when the bucket has blocks of tenants whose deletion has ended.
     pub fn find_late(
         &mut self,

@@ -59,7 +59,7 @@ impl BucketIndex {
         let options = Arc::new(options);
         let state = Mutex::new(ReadableBlocks { options, ..ReadableBlocks::default() });
         let open = Cache::new(cache_bytes_max / 2, OPEN_BLOCKS_MAX);
-        let pages = Arc::new(Pages::new(bucket.store().clone(), cache_bytes_max / 2));
+        let pages = Arc::new(Pages::for_queries(bucket.store().clone(), cache_bytes_max / 2));
         BucketIndex {
             bucket,
             listed: Mutex::default(),
@@ -193,6 +193,7 @@ impl BucketIndex {
         selection: &Selection,
         wanted: impl Fn(&ListedBlock) -> bool,
     ) -> Vec<(Ulid, String)> {
+        let listing = self.listing();
         let state = self.state.lock();
         let mut damaged = state.damaged.list_for(selection);
         let vanished = state.vanished_for(selection);
@@ -206,8 +207,11 @@ impl BucketIndex {
             .filter(|readable| wanted(&readable.block))
             .map(|readable| readable.block.ulid)
             .collect();
-        // A block that is not listed has no readable meta: it may be a wanted one.
-        damaged.retain(|(ulid, _)| needed.contains(ulid) || !state.blocks.contains_key(ulid));
+        damaged.retain(|(ulid, _)| match state.blocks.contains_key(ulid) {
+            true => needed.contains(ulid),
+            // The list itself has found the damage, or the block has vanished.
+            false => listing.blocks.get(ulid).is_none_or(|block| wanted(block)),
+        });
         damaged
     }
 
@@ -252,7 +256,7 @@ impl BucketIndex {
     async fn recheck(&self, ulid: Ulid) {
         let block = self.state.lock().blocks.get(&ulid).map(|readable| readable.block.clone());
         let Some(block) = block else { return };
-        if !serves_all_files(self.bucket.store().as_ref(), &block).await {
+        if !serves_all_files(&self.pages, &block).await {
             return;
         }
         let mut state = self.state.lock();

@@ -134,8 +134,8 @@ impl ListedBlock {
         }
     }
 
-    /// A block whose meta the store does not hand out. Its ULID shows how late its samples can be.
-    fn withheld(ulid: Ulid, error: &StorageError) -> ListedBlock {
+    /// A block whose meta is damaged or withheld. Its ULID shows how late its samples can be.
+    fn without_meta(ulid: Ulid, error: &StorageError) -> ListedBlock {
         ListedBlock {
             ulid,
             min_time: i64::MIN,
@@ -291,6 +291,26 @@ impl Listing {
         }
         listing.find_origins(&Listing::default());
         listing
+    }
+
+    /// Takes the tenant and the times of blocks with an unreadable meta from an earlier list, so
+    /// that only their own reads fail.
+    pub fn recall_metas(&mut self, earlier: &Listing) {
+        for block in self.blocks.values_mut().filter(|block| !block.has_meta) {
+            let Some(known) = earlier.blocks.get(&block.ulid).filter(|it| it.has_meta) else {
+                continue;
+            };
+            *block = Arc::new(ListedBlock {
+                marked_s: block.marked_s,
+                own_mark: block.own_mark,
+                is_cut_off: block.is_cut_off,
+                no_compact: block.no_compact,
+                no_downsample: block.no_downsample,
+                is_held: block.is_held,
+                damage: block.damage.clone(),
+                ..(**known).clone()
+            });
+        }
     }
 
     /// All blocks with a meta.

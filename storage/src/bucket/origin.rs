@@ -35,6 +35,11 @@ impl ListedBlock {
         self.is_of_nodes && (!self.is_merged() || self.origin == Some(Origin::Nodes))
     }
 
+    /// The same, also for a block whose meta is unreadable. Its ULID then tells.
+    pub fn was_on_nodes(&self) -> bool {
+        self.has_only_samples_of_nodes() || !self.has_meta && is_tagged(self.ulid)
+    }
+
     pub(super) fn is_merged(&self) -> bool {
         self.sources.iter().any(|source| *source != self.ulid)
     }

@@ -16,7 +16,7 @@ use crate::StorageError;
 /// Folder of what clusters keep beside the blocks. Thanos ignores it.
 pub(super) const FOLDER: &str = "granary";
 const FILE: &str = "bucket.json";
-/// Other clusters may read and upload beside it, but they compact and delete nothing.
+/// Before release 0.8, several clusters could each write one. They compact and delete nothing.
 const PRIVATE_FILE: &str = "private.json";
 const BYTES_MAX: u64 = 4_096;
 
@@ -135,6 +135,12 @@ impl Marker {
         Ok(found)
     }
 
+    /// Removes that of a cluster, if it has one.
+    pub async fn remove(self, store: &dyn ObjectStore, cluster: &str) -> Result<(), StorageError> {
+        let path = self.path(cluster);
+        unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))
+    }
+
     /// Removes this marker of all clusters but one.
     pub async fn remove_others(
         self,
@@ -142,9 +148,7 @@ impl Marker {
         cluster: &str,
     ) -> Result<(), StorageError> {
         for other in self.clusters(store).await?.iter().filter(|other| *other != cluster) {
-            let path = self.path(other);
-            let deleted = unless_gone(store.delete(&path).await);
-            deleted.map_err(|error| failed("delete", &path, error))?;
+            self.remove(store, other).await?;
         }
         Ok(())
     }

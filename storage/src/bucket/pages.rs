@@ -21,8 +21,10 @@ use super::{failed, object_path};
 use crate::StorageError;
 use crate::block::source::Source;
 use disk::DiskPages;
+use silence::Silence;
 
 pub(super) mod disk;
+mod silence;
 
 /// Most requests at once.
 const REQUESTS_MAX: usize = 64;
@@ -78,6 +80,8 @@ pub(crate) struct Pages {
     bytes_max: usize,
     state: Mutex<State>,
     disk: Option<Arc<DiskPages>>,
+    /// Without it, a read waits until the store gives up.
+    silence: Option<Arc<Silence>>,
 }
 
 /// A file of a block in the bucket.
@@ -99,13 +103,23 @@ struct Part {
 impl Pages {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, bytes_max: usize) -> Pages {
         let store = Arc::new(LimitStore::new(store, REQUESTS_MAX));
-        Pages { store, bytes_max, state: Mutex::default(), disk: None }
+        Pages { store, bytes_max, state: Mutex::default(), disk: None, silence: None }
+    }
+
+    /// The same for queries. They do not wait for a bucket that is known to hang.
+    pub(super) fn for_queries(store: Arc<dyn ObjectStore>, bytes_max: usize) -> Pages {
+        Pages { silence: Some(Silence::new(store.clone())), ..Pages::new(store, bytes_max) }
     }
 
     /// An empty cache like this one that keeps its pages on disk, too.
     pub(super) fn with_disk(&self, disk: Arc<DiskPages>) -> Pages {
-        let store = self.store.clone();
-        Pages { store, bytes_max: self.bytes_max, state: Mutex::default(), disk: Some(disk) }
+        Pages {
+            store: self.store.clone(),
+            bytes_max: self.bytes_max,
+            state: Mutex::default(),
+            disk: Some(disk),
+            silence: self.silence.clone(),
+        }
     }
 
     /// The file `name` of a block, which has `size` bytes. Each file of a block needs its own
@@ -131,6 +145,20 @@ impl Pages {
         self.disk.iter().for_each(|disk| disk.forget(ulid));
     }
 
+    /// Reads a range of a block's file from the bucket, past the caches.
+    pub(super) async fn get_range(
+        &self,
+        ulid: Ulid,
+        path: &ObjectPath,
+        range: Range<u64>,
+    ) -> object_store::Result<Bytes> {
+        let request = self.store.get_range(path, range);
+        match &self.silence {
+            Some(silence) => silence.guard(ulid, path, request).await,
+            None => request.await,
+        }
+    }
+
     /// Reads neighbouring slots from the disk, or else from the bucket.
     async fn load(
         self: Arc<Pages>,
@@ -138,12 +166,12 @@ impl Pages {
         path: ObjectPath,
         range: Range<u64>,
     ) -> object_store::Result<Bytes> {
-        let Some(disk) = &self.disk else { return self.store.get_range(&path, range).await };
+        let Some(disk) = &self.disk else { return self.get_range(key.0, &path, range).await };
         if let Some(bytes) = disk.clone().read(key, range.clone()).await {
             return Ok(bytes);
         }
         let forgotten = self.state.lock().forgotten;
-        let bytes = self.store.get_range(&path, range.clone()).await?;
+        let bytes = self.get_range(key.0, &path, range.clone()).await?;
         // The lock keeps `forget` from coming between the check and the queue.
         let state = self.state.lock();
         if state.forgotten == forgotten && bytes.len() as u64 == range.end - range.start {

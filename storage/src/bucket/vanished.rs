@@ -1,8 +1,8 @@
 //! Remembers blocks that have left the bucket without a deletion mark, so that answers over their
 //! time say that they may be incomplete.
 //!
-//! The oldest blocks may go, as a lifecycle rule removes them: history then begins later. Anything
-//! else is an accident, also if a coarser resolution still has the samples.
+//! Only granary's own records excuse such a block: a mark, a merge, a deletion, its retention or a
+//! claim. Its age does not, and neither does a coarser resolution that still has the samples.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,9 +19,8 @@ use crate::survey::Amount;
 
 /// Why answers are flagged.
 pub(super) const WHY: &str = "it has vanished from the bucket without a deletion mark; restore it \
-    (after a move, from the old bucket), or accept the loss with `granary bucket claim`";
-/// A lifecycle rule leaves blocks that are so much newer than those that it removes, milliseconds.
-const RULE_SPARES_MS: u64 = 12 * 60 * 60 * 1_000;
+    (after a move, from the old bucket), or accept the loss with `granary bucket claim`. If a \
+    lifecycle rule removes blocks, set a shorter retention in granary";
 /// More blocks are remembered as one for each set of labels and resolution.
 const BLOCKS_MAX: usize = 1_000;
 
@@ -36,7 +35,8 @@ pub(super) struct Vanished {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct VanishedBlock {
     pub(super) block: ListedBlock,
-    /// Whether a lifecycle rule may be the cause. Such a rule keeps no exact order.
+    /// Always written as false: release 0.7 cannot read a list without this key.
+    #[serde(skip_deserializing)]
     may_be_expired: bool,
 }
 
@@ -52,15 +52,14 @@ impl Listing {
     pub fn find_vanished(&mut self, earlier: &Listing, claim: Option<u64>) {
         self.vanished = Vanished { claim, blocks: Vec::new() };
         if earlier.vanished.claim == claim {
-            let newest_kept = earlier.blocks.keys().rfind(|ulid| self.blocks.contains_key(ulid));
-            self.add_vanished(earlier, newest_kept.map_or(0, Ulid::timestamp_ms));
+            self.add_vanished(earlier);
         }
     }
 
-    /// The same for the first list of a claim that accepts no loss, not even of the oldest blocks.
+    /// The same for the first list of a claim that accepts no loss.
     pub fn inherit_vanished(&mut self, earlier: &[&Listing], claim: Option<u64>) {
         self.vanished = Vanished { claim, blocks: Vec::new() };
-        earlier.iter().for_each(|earlier| self.add_vanished(earlier, 0));
+        earlier.iter().for_each(|earlier| self.add_vanished(earlier));
     }
 
     /// The list without the blocks of these IDs, so that the next one does not miss them.
@@ -91,25 +90,22 @@ impl Listing {
         deleted: &DeletedTenants,
         options: &ReadOptions,
     ) -> BTreeMap<TenantName, Amount> {
-        let mut lacking = self.lacking(earlier, 0);
+        let mut lacking = self.lacking(earlier);
         lacking.retain(|gone| deleted.tenant_of(&gone.block, options).is_none());
         by_tenant(&lacking, options)
     }
 
-    fn add_vanished(&mut self, earlier: &Listing, newest_kept_ms: u64) {
-        let all = self.lacking(earlier, newest_kept_ms);
+    fn add_vanished(&mut self, earlier: &Listing) {
+        let all = self.lacking(earlier);
         self.vanished.blocks = if all.len() > BLOCKS_MAX { joined(all) } else { all };
     }
 
-    /// A lifecycle rule may have removed blocks that are much older than `newest_kept_ms`.
-    fn lacking(&self, earlier: &Listing, newest_kept_ms: u64) -> Vec<VanishedBlock> {
+    fn lacking(&self, earlier: &Listing) -> Vec<VanishedBlock> {
         let new = earlier.blocks.values().filter(|block| {
             !self.blocks.contains_key(&block.ulid) && block.has_meta && block.marked_s.is_none()
         });
-        let new = new.map(|block| VanishedBlock {
-            may_be_expired: block.ulid.timestamp_ms() + RULE_SPARES_MS <= newest_kept_ms,
-            block: (**block).clone(),
-        });
+        let new =
+            new.map(|block| VanishedBlock { block: (**block).clone(), may_be_expired: false });
         let mut all: Vec<_> = earlier.vanished.blocks.iter().cloned().chain(new).collect();
         if all.is_empty() {
             return self.vanished.blocks.clone();
@@ -123,15 +119,10 @@ impl Listing {
                 .origins()
                 .for_each(|(_, source)| by_source.entry(source).or_default().push(block));
         }
-        // A merged block is young, and its samples may be old.
-        let oldest = by_source.keys().next();
-        all.retain(|VanishedBlock { block, may_be_expired }| {
-            let is_expired =
-                *may_be_expired && oldest.is_some_and(|oldest| first_source(block) < *oldest);
-            let is_elsewhere = block.origins().all(|(_, source)| {
+        all.retain(|VanishedBlock { block, .. }| {
+            !block.origins().all(|(_, source)| {
                 by_source.get(&source).into_iter().flatten().any(|other| stands_in(other, block))
-            });
-            !is_expired && !is_elsewhere
+            })
         });
         all
     }
@@ -195,7 +186,6 @@ fn joined(all: Vec<VanishedBlock>) -> Vec<VanishedBlock> {
     for next in all {
         let key = (Arc::clone(&next.block.labels), next.block.resolution_ms);
         let first = by_labels.entry(key).or_insert_with(|| next.clone());
-        first.may_be_expired &= next.may_be_expired;
         let newest = first_source(&first.block).max(first_source(&next.block));
         first.block.min_time = first.block.min_time.min(next.block.min_time);
         first.block.max_time = first.block.max_time.max(next.block.max_time);
@@ -210,7 +200,7 @@ mod tests {
 
     /// A block that was made on this day.
     fn block(day: u64) -> ListedBlock {
-        let ulid = Ulid::from_parts(day * 2 * RULE_SPARES_MS, 1);
+        let ulid = Ulid::from_parts(day * 86_400_000, 1);
         let min_time = day as i64;
         ListedBlock { ulid, min_time, max_time: min_time + 1, has_meta: true, ..Default::default() }
     }
@@ -225,12 +215,12 @@ mod tests {
     }
 
     #[test]
-    fn only_the_oldest_blocks_may_go_without_a_mark() {
+    fn even_the_oldest_blocks_are_missed_if_they_go_without_a_mark() {
         // The days of three lists in a row; what the last one misses.
         let table: [([&[u64]; 3], &[i64]); 6] = [
-            ([&[1, 2, 3], &[2, 3], &[3]], &[]),
+            ([&[1, 2, 3], &[2, 3], &[3]], &[1, 2]),
             ([&[1, 2, 3], &[1, 3], &[1, 3]], &[2]),
-            ([&[1, 2, 3], &[1, 3], &[3]], &[]),
+            ([&[1, 2, 3], &[1, 3], &[3]], &[1, 2]),
             ([&[1, 2, 3], &[1, 2], &[1, 2, 4]], &[3]),
             ([&[1, 2, 3], &[], &[4]], &[1, 2, 3]),
             ([&[1, 2, 3], &[], &[1, 3]], &[2]),
@@ -279,7 +269,16 @@ mod tests {
         assert_eq!(days(&third), [2]);
         let mut fourth = listing([block(5)]);
         fourth.find_vanished(&third, None);
-        assert!(days(&fourth).is_empty(), "history begins later now");
+        assert_eq!(days(&fourth), [2, 4]);
+    }
+
+    #[test]
+    fn lists_keep_the_key_that_earlier_releases_require_and_ignore_its_value() {
+        let gone = VanishedBlock { block: block(1), may_be_expired: false };
+        let json = serde_json::to_string(&gone).unwrap();
+        assert!(json.contains(r#""may_be_expired":false"#), "{json}");
+        let earlier = json.replace(r#""may_be_expired":false"#, r#""may_be_expired":true"#);
+        assert_eq!(serde_json::from_str::<VanishedBlock>(&earlier).unwrap(), gone);
     }
 
     #[test]

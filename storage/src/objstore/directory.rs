@@ -22,9 +22,12 @@ use ulid::Ulid;
 
 use super::prefix::CLUSTERS;
 use crate::StorageError;
+use crate::block::META_FILE;
 
 /// Folders that one blocking call reads.
 const FOLDERS_AT_ONCE: usize = 256;
+/// `EIO` and `ELOOP`, which have no [`ErrorKind`].
+const UNREADABLE_ERRORS: [i32; 2] = [5, 40];
 
 #[derive(Debug)]
 pub(super) struct Directory {
@@ -79,6 +82,7 @@ impl Walk {
             let Some(folder) = self.folders.pop() else { break };
             let path = self.root.join(folder.as_ref());
             self.read_folder(&folder, &path)
+                .or_else(|error| self.keep_unreadable(folder, error))
                 .map_err(|error| failure(format!("list {}: {error}", path.display())))?;
         }
         Ok(self)
@@ -101,7 +105,14 @@ impl Walk {
             if !may_have_wanted {
                 continue;
             }
-            let Some(file) = unless_gone(fs::metadata(entry.path()))? else { continue };
+            let file = match unless_gone(fs::metadata(entry.path())) {
+                Ok(Some(file)) => file,
+                Ok(None) => continue,
+                Err(error) => {
+                    self.keep_unreadable(location, error)?;
+                    continue;
+                }
+            };
             if file.is_dir() {
                 self.folders.push(location);
             } else if file.is_file() && is_wanted && !is_unfinished(&location) {
@@ -113,6 +124,48 @@ impl Walk {
             }
         }
         Ok(())
+    }
+
+    /// Lists an unreadable part of a block as an empty object, and its whole folder as its meta.
+    /// The block then counts as damaged, and the list goes on. Returns all other errors.
+    fn keep_unreadable(&mut self, path: Path, error: io::Error) -> io::Result<()> {
+        let parts = self.shared.as_ref().and_then(|shared| path.prefix_match(shared));
+        let parts = Vec::from_iter(parts.into_iter().flatten());
+        let is_of_block = parts.first().is_some_and(|it| Ulid::from_string(it.as_ref()).is_ok());
+        if !is_of_block || !is_unreadable(&error) {
+            return Err(error);
+        }
+        let location = if parts.len() == 1 { path.clone().join(META_FILE) } else { path.clone() };
+        let last_modified = Default::default();
+        self.objects.push(ObjectMeta {
+            location,
+            last_modified,
+            size: 0,
+            e_tag: None,
+            version: None,
+        });
+        Ok(())
+    }
+}
+
+fn is_unreadable(error: &io::Error) -> bool {
+    error.kind() == ErrorKind::PermissionDenied
+        || error.raw_os_error().is_some_and(|code| UNREADABLE_ERRORS.contains(&code))
+}
+
+/// Reports a fault of one file as other stores do. A generic error would blame the whole bucket.
+fn of_one_file(path: &Path, error: Error) -> Error {
+    let first: &(dyn std::error::Error + 'static) = &error;
+    let mut causes = std::iter::successors(Some(first), |&cause| cause.source());
+    let path = path.to_string();
+    match causes.find_map(|cause| cause.downcast_ref::<io::Error>()) {
+        Some(cause) if cause.kind() == ErrorKind::NotADirectory => {
+            Error::NotFound { path, source: error.into() }
+        }
+        Some(cause) if is_unreadable(cause) => {
+            Error::PermissionDenied { path, source: error.into() }
+        }
+        Some(_) | None => error,
     }
 }
 
@@ -155,11 +208,11 @@ impl ObjectStore for Directory {
     }
 
     async fn get_opts(&self, path: &Path, how: GetOptions) -> Result<GetResult> {
-        self.files.get_opts(path, how).await
+        self.files.get_opts(path, how).await.map_err(|error| of_one_file(path, error))
     }
 
     async fn get_ranges(&self, path: &Path, ranges: &[std::ops::Range<u64>]) -> Result<Vec<Bytes>> {
-        self.files.get_ranges(path, ranges).await
+        self.files.get_ranges(path, ranges).await.map_err(|error| of_one_file(path, error))
     }
 
     fn delete_stream(

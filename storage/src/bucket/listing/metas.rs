@@ -18,7 +18,7 @@ use crate::bucket::marks::{
 };
 use crate::bucket::object_path;
 use crate::bucket::upload::{DELETION_MARK_FILE, fetch_meta, size_of};
-use crate::objstore::{Bucket, is_throttled};
+use crate::objstore::{Bucket, is_error_status, is_throttled};
 
 /// Concurrent reads of metas and marks.
 const READS_MAX: usize = 32;
@@ -144,7 +144,7 @@ async fn read_meta(
     let store = bucket.store().as_ref();
     let mut meta = fetch_meta(store, ulid).await;
     if let Err(error) = &meta
-        && (is_missing(error) || is_refusal(error))
+        && (is_missing(error) || is_refusal(error) || is_error_status(error))
     {
         // This list fails if the credentials are the cause. It also shows whether the block was
         // deleted: a brief 404 must not hide its samples without a warning.
@@ -157,14 +157,19 @@ async fn read_meta(
     }
     Ok(Some(match meta {
         Ok(meta) => ListedBlock::of(&meta, &with_unlisted(store, &meta, sizes).await?),
-        Err(error) if is_missing(&error) || is_refused(store, ulid, &error).await => {
-            ListedBlock::withheld(ulid, &error)
+        Err(error) if is_of_block(store, ulid, &error).await => {
+            ListedBlock::without_meta(ulid, &error)
         }
-        Err(error) if error.is_retryable() => return Err(error),
-        Err(error) => {
-            ListedBlock { ulid, damage: Some(error.to_string()), ..ListedBlock::default() }
-        }
+        Err(error) => return Err(error),
     }))
+}
+
+/// Whether an error concerns only this block, and not the store.
+async fn is_of_block(store: &dyn ObjectStore, ulid: Ulid, error: &StorageError) -> bool {
+    !error.is_retryable()
+        || is_missing(error)
+        || is_error_status(error)
+        || is_refused(store, ulid, error).await
 }
 
 /// The list of some stores lags, and may have a block's meta before its other files.
@@ -178,7 +183,7 @@ async fn with_unlisted(
     for name in names.into_iter().filter(|name| !listed.contains_key(*name)) {
         match size_of(store, &object_path(meta.ulid, name)).await {
             Ok(Some(bytes)) => sizes.insert(name.to_owned(), bytes),
-            Err(error) if !is_refusal(&error) => return Err(error),
+            Err(error) if !is_refusal(&error) && !is_error_status(&error) => return Err(error),
             Ok(None) | Err(_) => break,
         };
     }

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{self, BoxStream, StreamExt};
@@ -10,6 +11,7 @@ use object_store::{
     ObjectStore, PutMultipartOptions, PutOptions, PutPayload, PutResult, Result,
 };
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep};
 
 use super::*;
 
@@ -18,6 +20,9 @@ struct Withholding {
     inner: InMemory,
     /// The beginning of the paths that fail, and their status.
     fault: Mutex<Option<(String, u16)>>,
+    /// The beginning of the paths whose reads time out.
+    hanging: Mutex<Option<String>>,
+    added_latency: Mutex<Duration>,
     reads: AtomicUsize,
     reads_max: AtomicUsize,
 }
@@ -27,9 +32,16 @@ impl Withholding {
         let path = path.to_string();
         match self.fault.lock().as_ref().filter(|(start, _)| path.starts_with(start)) {
             Some((_, 403)) => Err(Error::PermissionDenied { path, source: "archived".into() }),
+            Some((_, 500)) => {
+                Err(Error::Generic { store: "S3", source: "500 Internal Server Error".into() })
+            }
             Some(_) => Err(Error::NotFound { path, source: "404".into() }),
             None => Ok(()),
         }
+    }
+
+    fn hangs(&self, path: &ObjectPath) -> bool {
+        self.hanging.lock().as_ref().is_some_and(|start| path.as_ref().starts_with(start))
     }
 
     fn withhold(&self, number: u128, file: &str, status: u16) {
@@ -64,7 +76,12 @@ impl ObjectStore for Withholding {
 
     async fn get_opts(&self, path: &ObjectPath, how: GetOptions) -> Result<GetResult> {
         self.reads_max.fetch_max(self.reads.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
-        tokio::time::sleep(std::time::Duration::from_millis(30)).await;
+        let latency = Duration::from_millis(30) + *self.added_latency.lock();
+        if self.hangs(path) {
+            sleep(Duration::from_secs(30)).await;
+            return Err(Error::Generic { store: "S3", source: "timed out".into() });
+        }
+        sleep(latency).await;
         self.reads.fetch_sub(1, Ordering::Relaxed);
         self.check(path)?;
         self.inner.get_opts(path, how).await
@@ -103,7 +120,7 @@ async fn filled(count: u128) -> (Arc<Withholding>, BucketIndex, LocalBlocks) {
 
 #[tokio::test(start_paused = true)]
 async fn a_withheld_meta_costs_only_its_block_and_no_recent_answer() {
-    for status in [403, 404] {
+    for status in [403, 404, 500] {
         let (store, index, _) = filled(2).await;
         store.withhold(1, META_FILE, status);
         let report = refresh(&index).await.unwrap();
@@ -166,4 +183,64 @@ async fn small_blocks_are_read_side_by_side() {
         };
         assert!(found > 0 && store.reads_max.load(Ordering::Relaxed) >= 12, "{kind}");
     }
+}
+
+/// Whether a read of one block succeeds, and the seconds that it takes on the paused clock.
+async fn read_block(index: &BucketIndex, number: u128) -> (bool, u64) {
+    let began = Instant::now();
+    let found = index.select(&everything(vec![]), |block| block.ulid == ulid(number)).await;
+    (found.is_ok(), began.elapsed().as_secs())
+}
+
+#[tokio::test(start_paused = true)]
+async fn reads_fail_at_once_while_the_store_hangs_and_succeed_when_it_is_back() {
+    let (store, index, _) = filled(3).await;
+    refresh(&index).await.unwrap();
+    assert_eq!(read_block(&index, 3).await, (true, 0));
+    *store.hanging.lock() = Some(String::new());
+    assert_eq!(read_block(&index, 1).await, (false, 5));
+    sleep(Duration::from_secs(600)).await;
+    assert_eq!(read_block(&index, 2).await, (false, 0));
+    assert_eq!(read_block(&index, 3).await, (true, 0), "it is cached");
+    *store.hanging.lock() = None;
+    sleep(Duration::from_secs(3)).await;
+    assert_eq!([read_block(&index, 1).await, read_block(&index, 2).await], [(true, 0); 2]);
+    assert!(index.damaged().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_block_that_hangs_fails_only_its_own_reads() {
+    let (store, index, _) = filled(2).await;
+    refresh(&index).await.unwrap();
+    *store.hanging.lock() = Some(format!("{}/chunks", ulid(1)));
+    assert_eq!(read_block(&index, 1).await, (false, 5));
+    assert_eq!([read_block(&index, 2).await, read_block(&index, 1).await], [(true, 0), (false, 0)]);
+    *store.hanging.lock() = None;
+    sleep(Duration::from_secs(33)).await;
+    assert_eq!(read_block(&index, 1).await, (true, 0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_is_always_slow_is_awaited_once_a_probe_has_shown_that() {
+    let (store, index, _) = filled(1).await;
+    refresh(&index).await.unwrap();
+    *store.added_latency.lock() = Duration::from_secs(8);
+    assert!(!read_block(&index, 1).await.0);
+    sleep(Duration::from_secs(20)).await;
+    assert!(read_block(&index, 1).await.0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_block_with_an_unreadable_meta_keeps_its_tenant_and_times_from_an_earlier_list() {
+    let (store, index, _) = filled(2).await;
+    let earlier = index.make_list(None, None).await.unwrap();
+    store.withhold(1, META_FILE, 403);
+    let mut listing = index.make_list(None, None).await.unwrap();
+    listing.recall_metas(&earlier);
+    index.adopt(listing, LISTED_MS);
+    let all = everything(vec![]);
+    assert_eq!(index.damaged_for(&all, |_| true).len(), 1);
+    assert!(index.damaged_for(&all, |block| block.ulid != ulid(1)).is_empty());
+    let tenants = vec![proto::Matcher::equal("tenant_id", "other")];
+    assert!(index.damaged_for(&Selection { tenants, ..all }, |_| true).is_empty());
 }
