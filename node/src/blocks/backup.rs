@@ -342,9 +342,12 @@ impl Backups {
         }))
     }
 
-    /// Whether the backup of a cluster has anything that changes the results of queries.
+    /// Whether the backup of a cluster may have anything that changes the results of queries.
     pub(super) async fn has_rules_or_deletions(&self, id: &str) -> Result<bool, StorageError> {
-        let saved = self.read_or_skip::<SavedBackup>(ClusterRecord::Backup, id).await?;
+        let saved = match ClusterRecord::Backup.read::<SavedBackup>(&*self.store, id).await {
+            Err(StorageError::Corrupt { .. }) => return Ok(true),
+            saved => saved?,
+        };
         let Backup { rule_groups, deletions, series_deletions, cutoffs, .. } =
             saved.map(|saved| saved.state).unwrap_or_default();
         let has_deletions = !deletions.is_empty() || !series_deletions.is_empty();

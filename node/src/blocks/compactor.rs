@@ -17,7 +17,7 @@ use storage::bucket::compaction::{
 };
 use storage::survey::ForeignSummary;
 
-use super::agreed::deleted_tenants;
+use super::agreed::{deleted_tenants, leased_ms};
 use super::expiry::ExpiryClock;
 use super::jobs::{Resources, Running, Staging};
 use super::permit::{Obstacle, PlanJobs};
@@ -222,22 +222,28 @@ impl Compactor {
         true
     }
 
-    /// Stops reporting vanished blocks that jobs would have deleted by now.
+    /// Stops reporting vanished blocks that are past their retention. That needs no jobs: with
+    /// `--compact=off`, a lifecycle rule may do the deleting.
     pub(crate) fn excuse_expired(&self) {
         if !self.shipping.index().vanished().is_empty()
-            && let Ok((rules, _)) = self.rules()
+            && let Some(now_ms) = leased_ms(&self.cluster)
         {
+            let (rules, _) = self.rules_at(now_ms, self.guarded_ms(now_ms));
             self.shipping.index().excuse_expired(&rules);
         }
     }
 
     /// The rules of now, and the checksum of their retentions.
     fn rules(&self) -> Result<(Rules, u64), String> {
+        let now_ms = self.check_plan(self.cluster.state().settings.owns_foreign)?;
+        let guarded_ms = self.clock.lock().advance(now_ms);
+        Ok(self.rules_at(now_ms, guarded_ms))
+    }
+
+    fn rules_at(&self, now_ms: i64, guarded_ms: i64) -> (Rules, u64) {
         let state = self.cluster.state();
-        let now_ms = self.check_plan(state.settings.owns_foreign)?;
         let (retentions, checksum) = self.limits.retentions(self.retention);
         let index = self.shipping.index();
-        let guarded_ms = self.clock.lock().advance(now_ms);
         let rules = Rules {
             options: Arc::unwrap_or_clone(index.options()),
             replica_labels: self.replica_labels.clone(),
@@ -250,7 +256,7 @@ impl Compactor {
             now_ms,
             guarded_ms,
         };
-        Ok((rules, checksum))
+        (rules, checksum)
     }
 
     /// The delete delay. No mark is due, however old, until it has passed since it was restarted.

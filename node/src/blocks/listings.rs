@@ -33,6 +33,7 @@ use lost::LostList;
 use owner::Neighbour;
 pub(super) use owner::Ownership;
 pub use status::BucketStatus;
+pub(super) use status::History;
 
 /// A bucket listing older than this many sync intervals is stale.
 pub(super) const LIST_AGE_INTERVALS_MAX: u32 = 10;

@@ -218,7 +218,6 @@ impl<'a> Rebuild<'a> {
         })?;
         let (markers, _) = self.listings.markers().await?;
         markers.check_takeover(Some(from)).map_err(StorageError::Invalid)?;
-        // A takeover removes the markers of all clusters, and so ends the warning about these.
         let others = self.listings.unrestored(&markers).await?.into_iter().filter(|it| *it != from);
         let mut missing = Vec::from_iter(others.map(|other| {
             format!(
@@ -234,14 +233,21 @@ impl<'a> Rebuild<'a> {
             )
         }));
         let saved_by = earlier.as_deref().unwrap_or(from);
+        let named = from;
         let has_run = self.listings.backups.heartbeat_of(from).await?.is_some();
         let from = if has_run { from } else { saved_by };
         let heartbeat = self.listings.backups.heartbeat_of(from).await?.unwrap_or_default();
         let ran_until_ms = Some(heartbeat.time_ms).filter(|time_ms| *time_ms > 0);
-        let mut backup = self.backup_of(saved_by, way).await?;
+        let saved = self.backup_of(saved_by, way).await?;
+        // Not that of the heartbeat: a copy of the bucket can have a new one and an old backup.
+        let generation = saved.as_ref().filter(|_| saved_by == from).map_or(0, |it| it.generation);
+        let mut backup = saved.map(|saved| saved.state);
+        // Each takeover restarts the delays, so a later heartbeat shows that the cluster ran on.
+        let has_run_on = (i64::MIN + 1..heartbeat.time_ms).contains(&state.delays_from_ms());
         let mut is_repeated = !markers.own.is_empty()
             && markers.last_other().is_none()
-            && state.has_taken(from, heartbeat.generation, heartbeat.time_ms)
+            && state.has_taken(from, generation, heartbeat.time_ms)
+            && !has_run_on
             && (way == Way::Claim || state.has_restored(from));
         if journal::planted!("restore-only-once") {
             is_repeated = state.has_restored(from);
@@ -284,7 +290,7 @@ impl<'a> Rebuild<'a> {
             true => Restore::Rebuild(from.to_owned()),
             false => {
                 let saved = backup.as_ref();
-                let takeover = state.takeover_of(from, heartbeat.generation, saved, is_claim);
+                let takeover = state.takeover_of(from, generation, saved, is_claim);
                 let apart_since_ms = self.apart_since_ms(&markers);
                 let check = |saved| state.check_takeover(&takeover, saved, apart_since_ms);
                 saved.map_or(Ok(()), check).map_err(StorageError::Invalid)?;
@@ -307,7 +313,7 @@ impl<'a> Rebuild<'a> {
                     .await,
             )?;
         }
-        self.listings.take_bucket(&self.own_id()?).await?;
+        self.listings.take_from(&self.own_id()?, named).await?;
         Ok(Taken { backup: backup.unwrap_or_default(), ran_until_ms, missing })
     }
 
@@ -358,10 +364,10 @@ impl<'a> Rebuild<'a> {
         Ok(last.filter(|cluster| !self.listings.is_own(cluster)))
     }
 
-    async fn backup_of(&self, from: &str, way: Way) -> Result<Option<Backup>, StorageError> {
+    async fn backup_of(&self, from: &str, way: Way) -> Result<Option<SavedBackup>, StorageError> {
         let store = self.index.bucket().store().as_ref();
         match ClusterRecord::Backup.read::<SavedBackup>(store, from).await {
-            Ok(saved) => Ok(saved.map(|saved| saved.state)),
+            Ok(saved) => Ok(saved),
             Err(error @ StorageError::Corrupt { .. }) if way == (Way::Restore { force: false }) => {
                 Err(StorageError::Invalid(format!(
                     "{error}; add --force to restore only the history"

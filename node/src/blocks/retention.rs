@@ -11,6 +11,7 @@ use storage::survey::{Amount, Confirmable};
 use ulid::Ulid;
 
 use super::Blocks;
+use super::listings::History;
 use super::permit::{CleanDisk, ConfirmExpiry, Expire, Permit};
 use super::shortening::Shortened;
 use crate::metrics::Metrics;
@@ -55,6 +56,9 @@ impl Blocks {
         }
         if let Err(error) = self.set_aside_shipped(now_ms) {
             tracing::error!(%error, "damaged blocks cannot be set aside");
+        }
+        if self.local.kept_since_ms() == i64::MAX && self.history(now_ms) == History::Awaited {
+            return;
         }
         let mut expired = match &self.shipping {
             Some(_) if self.compactor.as_ref().is_some_and(|jobs| !jobs.find_expired()) => {
@@ -182,8 +186,18 @@ impl Blocks {
     /// disk lacked from the start.
     pub fn record_kept_since(&self, last_ms: Option<i64>, now_ms: i64) -> Result<(), StorageError> {
         let is_first = self.local.kept_since_ms() == i64::MAX;
-        let first_ms = is_first.then(|| self.joined_since_ms().unwrap_or(now_ms));
+        let first_ms = is_first.then(|| match self.history(now_ms) {
+            History::Until(until_ms) => until_ms.min(now_ms),
+            History::Awaited | History::Unknown => self.joined_since_ms().unwrap_or(now_ms),
+        });
         last_ms.max(first_ms).map_or(Ok(()), |since_ms| self.local.keep_since(since_ms))
+    }
+
+    /// What the bucket had before this node founded its cluster.
+    fn history(&self, now_ms: i64) -> History {
+        let is_founder = self.cluster.state().founders.contains(&self.cluster.node_id());
+        let shipping = self.shipping.as_ref().filter(|_| is_founder && self.is_new);
+        shipping.map_or(History::Unknown, |shipping| shipping.listings().history(now_ms))
     }
 
     /// A new node that only adds to a hashring has deleted nothing: the older nodes know what is in

@@ -87,8 +87,8 @@ impl ListStanding for Shipping {
         self.listings.why_no_queries()
     }
 
-    fn unrestored_cluster(&self) -> Option<String> {
-        self.listings.unrestored_cluster()
+    fn unrestored_cluster(&self, since_ms: i64) -> Option<String> {
+        self.listings.unrestored_cluster(since_ms)
     }
 
     fn has_lost_list(&self) -> bool {

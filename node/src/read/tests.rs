@@ -346,6 +346,20 @@ async fn the_bucket_matters_only_for_times_that_nodes_deleted() {
 }
 
 #[tokio::test]
+async fn a_read_of_times_that_the_nodes_have_takes_none_of_their_blocks_from_the_bucket() {
+    let replica = FakeReplica { kept_since_ms: 100, ..FakeReplica::default() };
+    let bucket = Arc::new(FakeBucket::default());
+    let mut sources = fakes::sources(1, 1, vec![(1, replica)]);
+    sources.bucket = Some(bucket.clone());
+    let fanout = fakes::fanout(sources, 1 << 20);
+    for (start_ms, until_ms) in [(99, 100), (100, i64::MIN), (99, 100)] {
+        fetch(&fanout, times(start_ms, 999)).await.unwrap();
+        let shares = std::mem::take(&mut *bucket.shares.lock());
+        assert_eq!(shares.iter().map(|share| share.until_ms).max(), Some(until_ms), "{start_ms}");
+    }
+}
+
+#[tokio::test]
 async fn a_damaged_block_in_a_margin_leaves_a_response_complete() {
     let window = times(1_000_000, 2_000_000);
     // The times of the block, whether the response is complete, and the reads of the bucket.

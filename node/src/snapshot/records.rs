@@ -25,7 +25,7 @@ pub(super) async fn encode(
 ) -> Result<Vec<(String, Bytes)>, StorageError> {
     let Report { cluster, time_ms, damage, .. } = report;
     let store: Arc<dyn ObjectStore> = Arc::new(InMemory::new());
-    // With a private marker, a new node would serve deleted samples before the restore.
+    // With a private marker, a node of release 0.7 would serve deleted samples before the restore.
     Marker::Owner.write(&*store, cluster).await?;
     let generation = state.generation();
     let heartbeat = Heartbeat {

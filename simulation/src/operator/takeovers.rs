@@ -34,8 +34,7 @@ impl Run {
         let objects = self.site.store.objects(None);
         self.site.start_all(&self.site.empty_disks());
         self.wait_until_founded()?;
-        // A single node would use a directory at once.
-        if self.site.is_private || self.sometimes(60, "restored from a copy") {
+        if self.sometimes(60, "restored from a copy") {
             self.site
                 .command(&format!("/api/v1/granary/cluster/restore?from={first}&force=true"))?;
             self.site.wait_until_ready()?;

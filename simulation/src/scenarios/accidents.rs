@@ -26,7 +26,7 @@ const QUICK: [&str; 4] = [
 ];
 const SHORT_RETENTION: &str = "--tsdb.retention=1m";
 const OLD_MS: i64 = 10 * 60_000;
-/// Nodes always ask the bucket for times before their first seconds. This age is after those.
+/// Nodes may ask the bucket for times before their first seconds. This age is after those.
 const FUTURE_MS: i64 = -12_000;
 const ACCEPT_LOSS: &str = "ring/default/accept-loss";
 

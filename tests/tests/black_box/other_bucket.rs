@@ -45,17 +45,6 @@ fn wait_complete(node: &Node) -> usize {
     wait_for("a complete response", LIMIT, || samples(node))
 }
 
-fn wait_warning(node: &Node, text: &str) {
-    wait_for(&format!("a warning with {text:?}"), LIMIT, || match samples(node) {
-        Err(why) if why.contains(text) => Ok(()),
-        Err(why) => Err(why),
-        Ok(count) => {
-            assert_eq!(count, SERIES, "a short response must have a warning");
-            Err("it is complete".to_owned())
-        }
-    });
-}
-
 fn upload_old_samples(cluster: &Cluster) {
     write_old(&cluster.nodes[0]);
     for node in &cluster.nodes {
@@ -142,7 +131,7 @@ fn a_claim_lists_what_it_gives_up_and_asks_only_on_a_terminal() {
 
     let said = claim(mistaken);
     assert!(said.contains("default-tenant") && said.contains("--objstore.config"), "{said}");
-    assert!(samples(mistaken).unwrap_err().contains("--objstore.config"));
+    assert_eq!(wait_complete(mistaken), SERIES, "the nodes have all samples");
 }
 
 #[test]
@@ -165,17 +154,32 @@ fn a_node_that_has_moved_reports_no_loss_of_blocks_that_the_others_have_yet_to_u
         if shown.contains("repeat the copy") { Ok(shown) } else { Err(shown) }
     });
     assert!(!shown.contains("vanished"), "{shown}");
-    wait_warning(node, "the bucket could not be read");
-    assert!(!samples(node).unwrap_err().contains("accept the loss"));
+    assert_eq!(wait_complete(node), SERIES, "the nodes have all samples");
+}
+
+/// Lets a single node into another one's directory, by the marker that releases before 0.8 wrote.
+pub(crate) fn mark_as_private(node: &Node, bucket: &Path) {
+    wait_for("the node to refuse the directory", LIMIT, || match node.is_ready() {
+        Err(why) if why.contains("it belongs to the cluster") => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    let status = node.status().unwrap();
+    let folder = bucket.join("granary").join(status["cluster"]["id"].as_str().unwrap());
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(folder.join("private.json"), r#"{"version":1}"#).unwrap();
 }
 
 #[test]
 fn a_claim_names_the_neighbour_and_does_not_let_its_deletions_erase_own_samples() {
     let [mut own, mut neighbour] = [(); 2].map(|()| ClusterPlan::of(1).make());
     let bucket = format!("--objstore.config={}", bucket_yaml(&own.bucket()));
-    for node in [&mut own.nodes[0], &mut neighbour.nodes[0]] {
+    let directory = own.bucket();
+    for (node, is_second) in [(&mut own.nodes[0], false), (&mut neighbour.nodes[0], true)] {
         node.flags = vec![bucket.clone(), "--web.enable-admin-api".to_owned()];
         node.start();
+        if is_second {
+            mark_as_private(node, &directory);
+        }
         node.wait_ready();
         write_old(node);
     }

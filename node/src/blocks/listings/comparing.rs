@@ -85,7 +85,9 @@ impl Listings {
 
     pub(super) async fn compare(&self, listing: &mut Listing, before: Before, now_ms: i64) {
         let Before { own, claim, inherited } = before;
-        let earlier = own.clone().unwrap_or_default();
+        let earlier = own.unwrap_or_default();
+        listing.recall_metas(&earlier);
+        inherited.iter().flatten().for_each(|list| listing.recall_metas(list));
         let state = self.cluster.state();
         let deleted = deleted_tenants(&state);
         let options = self.index.options();
@@ -101,10 +103,7 @@ impl Listings {
                 tracing::error!(missing, "the bucket lacks blocks that it had");
             }
         }
-        // Founders read the bucket for all times before them anyway.
-        if own.is_some() {
-            listing.find_strays(&earlier, |node| state.members.contains_key(&node));
-        }
+        listing.find_strays(&earlier, |node| state.members.contains_key(&node));
         listing.find_late(&earlier, &deleted, &options, now_ms);
         if let Some(private) = self.private_list().filter(|_| *listing != *earlier) {
             private.save(listing.clone()).await;

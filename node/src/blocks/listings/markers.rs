@@ -41,20 +41,14 @@ impl Markers {
         (!is_replaced).then_some(last)
     }
 
-    /// The cluster that keeps this one out. Clusters with private markers may share a directory.
-    pub(super) fn excluded_by(&self, marker: Marker, now_ms: i64) -> Option<&str> {
+    /// The cluster that keeps this one out. Two clusters that both have a private marker, as
+    /// releases before 0.8 allowed, go on sharing their directory.
+    pub(super) fn excluded_by(&self) -> Option<&str> {
         let last = self.last_other()?;
         let is_excluded = match self.own.iter().map(|own| own.takeover).max() {
             _ if last.marker == Marker::Owner => true,
             Some(own) => own < last.takeover,
-            None => {
-                if journal::planted!("private-marker-is-ignored") {
-                    return None;
-                }
-                let heartbeat_ms = self.heartbeats_ms.get(&last.cluster).copied();
-                let last_ms = heartbeat_ms.unwrap_or(last.written_ms);
-                marker == Marker::Owner && now_ms.saturating_sub(last_ms) < RUNNING_MS
-            }
+            None => !journal::planted!("private-marker-is-ignored"),
         };
         is_excluded.then_some(&last.cluster)
     }
@@ -66,13 +60,33 @@ impl Markers {
         private.filter(move |found| found.takeover >= own).map(|found| found.cluster.as_str())
     }
 
-    /// The neighbours without a heartbeat since this cluster marked the bucket, the newest first.
-    pub(super) fn predecessors(&self) -> Vec<&str> {
-        let has_stopped = |last_ms: &i64| self.own.iter().all(|own| *last_ms < own.written_ms);
+    /// The neighbours that have stopped, the newest first. Without the time, only those count that
+    /// have written no heartbeat since this cluster marked the bucket.
+    pub(super) fn predecessors(&self, now_ms: Option<i64>) -> Vec<&str> {
+        let has_stopped = |last_ms: &i64| {
+            self.own.iter().all(|own| *last_ms < own.written_ms)
+                || now_ms.is_some_and(|now_ms| now_ms.saturating_sub(*last_ms) >= RUNNING_MS)
+        };
         let stopped = |cluster: &&str| self.heartbeats_ms.get(*cluster).is_some_and(has_stopped);
         let mut found = Vec::from_iter(self.neighbours().filter(stopped));
         found.sort_by_key(|cluster| Reverse(self.heartbeats_ms.get(*cluster)));
         found
+    }
+
+    /// The end of the times that a predecessor's rules and deletions concern.
+    pub(super) fn ran_until_ms(&self, cluster: &str) -> i64 {
+        // Markers are renewed, so this may be later than the start of this cluster.
+        let marked_ms = self.own.iter().map(|own| own.written_ms).min().unwrap_or(i64::MAX);
+        match self.heartbeats_ms.get(cluster).copied().filter(|last_ms| *last_ms > 0) {
+            Some(last_ms) if last_ms < marked_ms => marked_ms.min(last_ms + RUNNING_MS),
+            Some(last_ms) => last_ms + RUNNING_MS,
+            None => marked_ms,
+        }
+    }
+
+    /// Whether no takeover has come after this cluster's marker.
+    pub(super) fn is_current(&self, cluster: &str) -> bool {
+        self.others.iter().any(|it| it.cluster == cluster && it.takeover == self.highest_number())
     }
 
     /// Refuses to take the bucket from a cluster that the operator has not named.
@@ -114,36 +128,49 @@ mod tests {
     #[test]
     fn the_highest_number_owns_the_bucket_and_else_the_newest_heartbeat() {
         // Who keeps this cluster out, and its neighbour.
-        for (text, marker, expected) in [
-            ("", Marker::Owner, [None, None]),
-            ("aO0", Marker::Owner, [Some("a"), None]),
-            ("bO1 aO0", Marker::Owner, [Some("b"), None]),
-            ("bO0 aO0", Marker::Owner, [Some("a"), None]),
-            ("xO1 aO0", Marker::Owner, [None, None]),
-            ("aO1 xO0", Marker::Owner, [Some("a"), None]),
-            ("aO0 xO0", Marker::Owner, [None, None]),
-            ("lP0", Marker::Owner, [Some("l"), Some("l")]),
-            ("aP0", Marker::Owner, [None, Some("a")]),
-            ("aP2 xO2", Marker::Owner, [None, Some("a")]),
-            ("lP0", Marker::Private, [None, Some("l")]),
-            ("aO0 xP0", Marker::Private, [Some("a"), None]),
-            ("aO0 bP0 xP1", Marker::Private, [None, None]),
-            ("aP1 xP0", Marker::Private, [Some("a"), Some("a")]),
+        for (text, expected) in [
+            ("", [None, None]),
+            ("aO0", [Some("a"), None]),
+            ("bO1 aO0", [Some("b"), None]),
+            ("bO0 aO0", [Some("a"), None]),
+            ("xO1 aO0", [None, None]),
+            ("aO1 xO0", [Some("a"), None]),
+            ("aO0 xO0", [None, None]),
+            ("lP0", [Some("l"), Some("l")]),
+            ("aP0", [Some("a"), Some("a")]),
+            ("aP2 xO2", [None, Some("a")]),
+            ("lP0 xP0", [None, Some("l")]),
+            ("aO0 xP0", [Some("a"), None]),
+            ("aO0 bP0 xP1", [None, None]),
+            ("aP1 xP0", [Some("a"), Some("a")]),
         ] {
             let markers = markers(text);
-            assert_eq!(
-                [markers.excluded_by(marker, NOW_MS), markers.neighbours().next()],
-                expected,
-                "{text}"
-            );
+            assert_eq!([markers.excluded_by(), markers.neighbours().next()], expected, "{text}");
         }
     }
 
     #[test]
-    fn all_neighbours_that_stopped_earlier_are_predecessors() {
+    fn all_neighbours_that_have_stopped_are_predecessors() {
         let mut markers = markers("aP0 bP0 lP0 xP0");
         markers.own[0].written_ms = NOW_MS - 1;
-        assert_eq!(markers.predecessors(), ["b", "a"]);
+        assert_eq!(markers.predecessors(Some(NOW_MS)), ["b", "a"]);
+        assert_eq!(markers.predecessors(Some(NOW_MS + RUNNING_MS)), ["l", "b", "a"]);
+    }
+
+    #[test]
+    fn a_predecessor_concerns_no_time_after_this_cluster_began_unless_it_ran_on() {
+        // Its last heartbeat, which is 0 if that is lost, and the end of its times.
+        for (last_ms, expected_ms) in [
+            (1, 1 + RUNNING_MS),
+            (NOW_MS - 1, NOW_MS),
+            (0, NOW_MS),
+            (NOW_MS + 1, NOW_MS + 1 + RUNNING_MS),
+        ] {
+            let mut markers = markers("aP0 xP0");
+            markers.own[0].written_ms = NOW_MS;
+            markers.heartbeats_ms.insert("a".to_owned(), last_ms);
+            assert_eq!(markers.ran_until_ms("a"), expected_ms, "{last_ms}");
+        }
     }
 
     #[test]

@@ -25,8 +25,8 @@ const NOT_THE_SAME: &str = "the bucket cannot be used: it is not the bucket that
 #[derive(Clone)]
 pub(in crate::blocks) struct Neighbour {
     cluster: Option<String>,
-    /// Whether it stopped before this cluster began, and has left rules or deletions.
-    needs_restore: bool,
+    /// If it has stopped and has left rules or deletions, the end of the times that those concern.
+    unrestored_until_ms: Option<i64>,
     /// The cluster's last claim of the bucket at that time.
     claim: Option<u64>,
     at: Instant,
@@ -73,7 +73,8 @@ fn owned_by(owner: &str) -> String {
         "the bucket cannot be used: it belongs to the cluster {owner}. If all nodes of that one \
          are gone for good, `granary cluster restore {owner}` brings back its history, rules, \
          routes and settings. `granary bucket claim {owner}` brings back only its history, and \
-         accepts the loss of the samples that it had not uploaded"
+         accepts the loss of the samples that it had not uploaded. To run beside it, set a `prefix` \
+         in --objstore.config"
     )
 }
 
@@ -89,9 +90,11 @@ impl Listings {
         self.neighbour.lock().as_ref()?.why_shared()
     }
 
-    /// The cluster whose rules and deletions this one lacks, although it serves its blocks.
-    pub(in crate::blocks) fn unrestored_cluster(&self) -> Option<String> {
-        self.neighbour.lock().as_ref().filter(|it| it.needs_restore)?.cluster.clone()
+    /// The cluster whose rules and deletions this one lacks, although it serves its blocks. `None`
+    /// if that cluster had stopped before `since_ms`.
+    pub(in crate::blocks) fn unrestored_cluster(&self, since_ms: i64) -> Option<String> {
+        let neighbour = self.neighbour.lock();
+        neighbour.as_ref().filter(|it| it.unrestored_until_ms > Some(since_ms))?.cluster.clone()
     }
 
     /// Repeats the search for a neighbour after a claim, and often while there is one.
@@ -125,9 +128,9 @@ impl Listings {
             }
         }
         let unrestored = self.unrestored(&markers).await?.first().copied();
-        let needs_restore = unrestored.is_some();
+        let unrestored_until_ms = unrestored.map(|cluster| markers.ran_until_ms(cluster));
         let cluster = unrestored.or_else(|| markers.neighbours().next()).map(str::to_owned);
-        Ok((markers, Neighbour { cluster, needs_restore, claim, at: Instant::now() }))
+        Ok((markers, Neighbour { cluster, unrestored_until_ms, claim, at: Instant::now() }))
     }
 
     /// The predecessors that have left rules or deletions, the newest first.
@@ -136,7 +139,7 @@ impl Listings {
         markers: &'m Markers,
     ) -> Result<Vec<&'m str>, StorageError> {
         let mut found = Vec::new();
-        for other in markers.predecessors() {
+        for other in markers.predecessors(self.cluster.lease().cluster_time_ms()) {
             if self.backups.has_rules_or_deletions(other).await? {
                 found.push(other);
             }
@@ -244,8 +247,6 @@ impl Listings {
             self.mark(&own, 0).await?;
             return Ok(Reading { ownership: Ownership::Own(None), neighbour: None });
         }
-        // Without the time, every other cluster may be running.
-        let now_ms = self.cluster.lease().cluster_time_ms().unwrap_or(i64::MIN);
         let found = self.marker().find(store, &own).await?;
         let number = found.as_ref().map(|found| found.takeover);
         let searched = self.neighbour.lock().as_ref().map(|last| last.at.elapsed());
@@ -253,17 +254,12 @@ impl Listings {
         let is_due = found.is_none() || reads_all || self.is_private || !is_fresh;
         let (markers, neighbour) = if is_due { Some(self.markers().await?) } else { None }.unzip();
         let markers = markers.unwrap_or_default();
-        let why = if let Some(owner) = markers.excluded_by(self.marker(), now_ms) {
+        let why = if let Some(owner) = markers.excluded_by() {
             owned_by(owner)
         } else if found.is_some() {
             let why = self.backups.why_left_behind().await?;
             let ownership = why.map_or(Ownership::Own(found), Ownership::Foreign);
             return Ok(Reading { ownership, neighbour });
-        } else if let Some(last) = markers.last_other().filter(|_| markers.own.is_empty())
-            && self.began_as_snapshot().await?
-        {
-            // It is a backup, and its deletions and its list count only after a restore.
-            owned_by(&last.cluster)
         } else {
             // If it is the owner, this cluster was recovered or has stopped sharing the bucket.
             let mut owned = markers.own.iter().filter(|it| it.marker == Marker::Owner);
@@ -327,6 +323,26 @@ impl Listings {
             && self.index.vanished().is_empty()
             && self.is_compared()
             && !matches!(self.read_ownership(true).await?.ownership, Ownership::Foreign(_)))
+    }
+
+    /// Takes the bucket over from one cluster. If others have left rules or deletions in the same
+    /// directory, their markers stay, so that each remains due for its own restore or claim.
+    pub(in crate::blocks) async fn take_from(
+        &self,
+        own: &str,
+        from: &str,
+    ) -> Result<(), StorageError> {
+        let (markers, _) = self.markers().await?;
+        let unrestored = self.unrestored(&markers).await?;
+        if !unrestored.iter().any(|other| *other != from && markers.is_current(other)) {
+            return self.take_bucket(own).await;
+        }
+        self.mark(own, markers.highest_number()).await?;
+        for marker in [Marker::Owner, Marker::Private] {
+            marker.remove(self.index.bucket().store().as_ref(), from).await?;
+        }
+        self.want();
+        self.search_neighbour().await
     }
 
     /// Replaces the markers of all other clusters. Their nodes then stop using the bucket.

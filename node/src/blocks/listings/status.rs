@@ -30,7 +30,34 @@ pub struct BucketStatus {
     pub error: Option<String>,
 }
 
+/// The samples of other clusters' nodes in the bucket of a new cluster.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::blocks) enum History {
+    /// The first list is about to show them.
+    Awaited,
+    Unknown,
+    /// All are before this time; `i64::MIN` if there are none.
+    Until(i64),
+}
+
 impl Listings {
+    /// The history by the current list. Samples that arrive later count as strays or imports.
+    pub(in crate::blocks) fn history(&self, now_ms: i64) -> History {
+        // A node without a list knows of imports only through the cluster's state.
+        let agreed = self.cluster.state().imports().map_or(0, |imports| imports.digest);
+        let is_listed = self.has_list() && self.index.digests().1.imports == agreed;
+        let waited = self.passed(Some(*self.started_ms.get_or_init(|| now_ms)));
+        if self.known.borrow().error.is_some() || self.why_shared().is_some() {
+            History::Unknown
+        } else if is_listed {
+            History::Until(self.index.listing().samples_of_nodes_until_ms().unwrap_or(i64::MIN))
+        } else if waited < FIRST_LIST {
+            History::Awaited
+        } else {
+            History::Unknown
+        }
+    }
+
     /// Age of the list, or time since the start without one.
     pub fn age(&self) -> Duration {
         let known = self.known.borrow();

@@ -138,9 +138,16 @@ pub struct BucketShare {
 }
 
 impl BucketShare {
+    /// The share of a read from `start_ms` on, if the nodes have all samples since `kept_since_ms`.
+    /// A read of later times needs no block of the nodes, not even one that reaches into its range.
+    pub(crate) fn needed(start_ms: i64, kept_since_ms: i64) -> BucketShare {
+        let until_ms = if start_ms < kept_since_ms { kept_since_ms } else { i64::MIN };
+        BucketShare { from_ms: i64::MIN, until_ms }
+    }
+
     /// Whether a block belongs to this share.
     pub fn has(&self, block: &ListedBlock) -> bool {
-        if block.has_only_samples_of_nodes() {
+        if block.was_on_nodes() {
             (self.from_ms..self.until_ms).contains(&block.min_time)
         } else {
             self.from_ms == i64::MIN
@@ -351,8 +358,9 @@ pub trait BucketReader: Send + Sync {
     fn why_no_queries(&self) -> Option<String> {
         None
     }
-    /// A former cluster whose rules or deletions are in the bucket, but not in effect.
-    fn unrestored_cluster(&self) -> Option<String> {
+    /// A former cluster that ran until this time or later, and whose rules or deletions are in the
+    /// bucket, but not in effect.
+    fn unrestored_cluster(&self, _since_ms: i64) -> Option<String> {
         None
     }
     /// A tenant whose shortened retention hides selected blocks that are not deleted yet.

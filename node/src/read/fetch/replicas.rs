@@ -76,7 +76,8 @@ impl<'c> ReplicaSet<'c> {
     /// These hold even for a read that finds nothing.
     fn notices_of_bucket(&self, selection: &Selection) -> impl Iterator<Item = Notice> + use<> {
         let bucket = self.sources.bucket.as_ref();
-        let cluster = bucket.and_then(|it| it.unrestored_cluster());
+        let times = TimeRange::of_samples(selection).clamped_to(self.window);
+        let cluster = bucket.and_then(|it| it.unrestored_cluster(times.start_ms));
         let tenant = bucket.and_then(|it| it.cut_off_tenant(selection));
         let cut_off = tenant.map(|it| Notice::BlocksCutOff { tenant: it.as_str().to_owned() });
         cluster.map(|cluster| Notice::NotRestored { cluster }).into_iter().chain(cut_off)
@@ -159,6 +160,8 @@ impl<'c> ReplicaSet<'c> {
             let narrow = || Selection { start_ms, end_ms, ..selection.clone() };
             // A second read costs time and memory, so it needs a chance to succeed.
             let is_on_nodes = start_ms >= share.until_ms;
+            let until_ms = BucketShare::needed(start_ms, share.until_ms).until_ms;
+            let share = BucketShare { until_ms, ..share };
             let may_help = match &reply {
                 Ok((_, Completeness { complete: false, .. })) => {
                     is_on_nodes || bucket.completeness(&narrow(), share).complete

@@ -28,7 +28,7 @@ pub(crate) trait ListStanding: Send + Sync {
     /// See [`BucketReader::why_no_queries`].
     fn why_no_queries(&self) -> Option<String>;
     /// See [`BucketReader::unrestored_cluster`].
-    fn unrestored_cluster(&self) -> Option<String>;
+    fn unrestored_cluster(&self, since_ms: i64) -> Option<String>;
     /// See [`BucketReader::has_lost_list`].
     fn has_lost_list(&self) -> bool;
     /// Whether the nodes may be moving to this node's bucket.
@@ -109,8 +109,8 @@ impl BucketReader for StoredBlocks {
         self.standing.as_ref()?.why_no_queries()
     }
 
-    fn unrestored_cluster(&self) -> Option<String> {
-        self.standing.as_ref()?.unrestored_cluster()
+    fn unrestored_cluster(&self, since_ms: i64) -> Option<String> {
+        self.standing.as_ref()?.unrestored_cluster(since_ms)
     }
 
     fn cut_off_tenant(&self, selection: &Selection) -> Option<TenantName> {

@@ -1,6 +1,7 @@
 //! The bucket is added late, emptied or copied.
 
 use super::*;
+use crate::world::store::BucketFault;
 
 /// Three nodes that have each uploaded a block.
 fn uploaded() -> ([Node; 3], Bucket) {
@@ -33,6 +34,20 @@ fn a_bucket_is_added_by_a_rolling_restart_and_new_nodes_need_it() {
         query.start();
         query.wait_unready("this node has none");
         assert_flagged(&query, "started without it");
+    });
+}
+
+#[test]
+fn a_new_cluster_needs_no_bucket_for_what_its_disks_have_even_after_a_restart() {
+    simulate(|| {
+        let (mut nodes, bucket) = uploaded();
+        bucket.store.fail(BucketFault::Timeouts, 100);
+        // Longer than a list may be used.
+        pause(10_000);
+        nodes.iter().for_each(|node| assert_eq!(samples(node), Ok(SERIES)));
+        nodes.iter_mut().for_each(Node::restart);
+        wait_ready(&nodes);
+        nodes.iter().for_each(|node| assert_samples(node, SERIES));
     });
 }
 

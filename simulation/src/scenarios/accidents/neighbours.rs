@@ -43,6 +43,10 @@ fn beside_another_single_node_compaction_and_deletions_wait_for_a_claim() {
         wait_blocks(|| bucket.blocks(), 1);
 
         let second = single_node(&bucket);
+        second.wait_unready("it belongs to the cluster");
+        // Releases before 0.8 wrote this marker.
+        let marker = format!("granary/{}/private.json", second.cluster_id());
+        bucket.store.write_seen(&marker, r#"{"version":1}"#.into());
         second.wait_ready();
         wait_for("compaction to wait", || match why_idle(&second) {
             Some(why) if why.contains("granary bucket claim") => Ok(()),
@@ -55,6 +59,10 @@ fn beside_another_single_node_compaction_and_deletions_wait_for_a_claim() {
 
         second.command("bucket/claim").unwrap();
         wait_blocks(|| bucket.blocks(), 0);
-        assert_flagged(&first, "bucket claim");
+        wait_for("the first node to lose the bucket", || match why_idle(&first) {
+            Some(why) if why.contains("it belongs to the cluster") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+        assert_eq!(samples(&first), Ok(SERIES), "its disk has all its samples");
     });
 }

@@ -101,6 +101,35 @@ fn a_block_that_vanishes_from_the_bucket_flags_the_answers_until_the_loss_is_acc
     }
 }
 
+#[test]
+fn damaged_blocks_stop_neither_the_listing_nor_reads_of_what_the_node_has() {
+    let mut cluster = plan(1).flag("--compact=off").make();
+    let bucket = cluster.bucket();
+    let node = &mut cluster.nodes[0];
+    // It then lists the bucket anew after a restart.
+    drop_flags(node, "--objstore.shared-directory");
+    node.start();
+    node.wait_ready();
+    for count in 1..=3 {
+        write_aged(node, OLD_MS);
+        wait_blocks(&bucket, count);
+    }
+    node.kill();
+    let folders = Vec::from_iter(blocks(&bucket).into_iter().map(|block| block.folder));
+    fs::remove_dir_all(folders[0].join("chunks")).unwrap();
+    fs::write(folders[0].join("chunks"), "").unwrap();
+    fs::write(folders[1].join("meta.json"), "{").unwrap();
+    fs::remove_dir_all(&folders[2]).unwrap();
+    std::os::unix::fs::symlink(&folders[2], &folders[2]).unwrap();
+    node.start();
+    node.wait_ready();
+    let status = &node.status().unwrap()["bucket"];
+    assert_eq!(status["damaged"].as_array().map(Vec::len), Some(3), "{status}");
+    assert_eq!(samples(node), Ok(3 * SERIES));
+    write_aged(node, OLD_MS);
+    wait_blocks(&bucket, 2);
+}
+
 fn copy_bucket(cluster: &Cluster, name: &str) -> String {
     let copy = cluster.folder().join(name);
     wait_for("a copy of the bucket", LIMIT, || {

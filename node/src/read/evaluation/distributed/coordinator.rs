@@ -206,8 +206,7 @@ impl Coordinator<'_> {
     /// The times of the blocks that a selection reads from the bucket, if the nodes have deleted
     /// their samples up to `until_ms`.
     fn stored(&self, selection: &Selection, until_ms: i64) -> Option<TimeRange> {
-        let until_ms = if selection.start_ms < until_ms { until_ms } else { i64::MIN };
-        let share = BucketShare { from_ms: i64::MIN, until_ms };
+        let share = BucketShare::needed(selection.start_ms, until_ms);
         self.space.context().sources.times_in_bucket(selection, share)
     }
 

@@ -114,13 +114,14 @@ impl<'c> ReplicaSet<'c> {
             bucket = None;
         }
         // Tenants on different nodes need different shares, and too large a guess is read twice.
-        let known_ms = if is_narrowed {
+        let guess_ms = if is_narrowed {
             i64::MIN
         } else {
             self.sources.bucket_until_ms.load(Ordering::Relaxed)
         };
         let version = self.bucket_version();
-        let first = BucketShare { from_ms: i64::MIN, until_ms: known_ms };
+        let first = BucketShare::needed(times.start_ms, guess_ms);
+        let known_ms = first.until_ms;
         asked.extend(bucket.as_ref().map(|bucket| self.stored(bucket, first)));
         let mut replies = self.replies(&coverage, round, asked, ask_node).await?;
         let needed_ms = needed_by(&view, &domains, &others, &replies);
@@ -132,7 +133,7 @@ impl<'c> ReplicaSet<'c> {
             }
             // If the guess was too large, query again for exactly the needed share: the result must
             // not depend on earlier queries.
-            let mut asks_anew = needed_ms < known_ms && times.start_ms < known_ms;
+            let mut asks_anew = needed_ms < known_ms;
             if needed_ms > known_ms.max(times.start_ms) {
                 let rest = BucketShare { from_ms: known_ms, until_ms: needed_ms };
                 replies.push(self.stored(&bucket, rest).await);
@@ -140,7 +141,7 @@ impl<'c> ReplicaSet<'c> {
             }
             if asks_anew {
                 replies.retain(|(source, _)| matches!(source, SourceId::Node(_)));
-                let all = BucketShare { from_ms: i64::MIN, until_ms: needed_ms };
+                let all = BucketShare::needed(times.start_ms, needed_ms);
                 replies.push(self.stored(&bucket, all).await);
             }
         }
