@@ -22,6 +22,7 @@ mod export;
 mod full_disk;
 mod grafana;
 mod ha_pairs;
+mod hanging_bucket;
 mod hashrings_file;
 mod idle_connections;
 mod import;

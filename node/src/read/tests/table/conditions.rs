@@ -299,7 +299,7 @@ impl BucketReader for EmptyBucket {
         0
     }
 
-    fn unrestored_cluster(&self) -> Option<String> {
+    fn unrestored_cluster(&self, _: i64) -> Option<String> {
         (self.0 == Condition::NotRestored).then(|| "lost".to_owned())
     }
 
