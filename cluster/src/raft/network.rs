@@ -21,6 +21,9 @@ use super::types::{LogId, Peer, Snapshot, SnapshotData, SnapshotMeta, TypeConfig
 use crate::peers::{Method, Peers};
 use crate::wire;
 
+/// The slowest link that Raft copes with: 1 Mbit/s for each follower.
+const LINK_BYTES_PER_S_MIN: u32 = 125_000;
+
 /// A snapshot on the wire; its image follows.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SnapshotMessage {
@@ -109,6 +112,9 @@ impl Connection {
         deadline: Duration,
     ) -> Result<A, Unreachable<TypeConfig>> {
         let address = self.peers.address_or(self.target, &self.added_at);
+        // Raft's deadlines cover only a round trip and an fsync. A large entry or snapshot that
+        // misses its deadline is sent again, and holds up the log for good.
+        let deadline = deadline + Duration::from_secs(payload.len() as u64) / LINK_BYTES_PER_S_MIN;
         let answer = self.peers.call_with(method, self.target, &address, payload, deadline).await;
         answer.map_err(|status| unreachable(&status))
     }

@@ -13,7 +13,7 @@ mod apply;
 
 /// Most bytes of all stored groups.
 pub const RULES_BYTES_MAX: usize = 16 << 20;
-/// Most bytes of one stored group. Raft must send its entry between two heartbeats.
+/// Most bytes of one stored group. Other entries of the Raft log wait while it is sent.
 pub const GROUP_BYTES_MAX: usize = 256 << 10;
 /// Longest name of a group or a namespace in bytes.
 pub const GROUP_NAME_BYTES_MAX: usize = 1 << 10;

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use cluster::state::{GROUP_BYTES_MAX, GroupKey};
 use cluster::{Answer, ClusterError, Command, Phase};
 use journal::files::faulty::Operation;
 use tokio::time::Instant;
 
 use super::harness::{Node, Place, start_all, until, until_ready};
-use super::network::{Cut, listen};
+use super::network::{Cut, limit_rate, listen};
 
 /// Worst time without a leader.
 const ELECTION_MAX: Duration = Duration::from_secs(5);
@@ -174,4 +175,23 @@ async fn a_node_that_joins_late_gets_a_snapshot() {
     assert_eq!(second.cluster.state().routes.len(), 400);
     first.kill().await;
     second.kill().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_largest_rule_group_passes_a_slow_link() {
+    let cut = Cut::default();
+    let mut places =
+        Vec::from_iter((0..3).map(|n| Place::new(&format!("n{n}"), "default", n, &cut)));
+    let nodes = start_all(&mut places).await;
+    until_ready(&nodes).await;
+    limit_rate(250_000);
+    for (name, bytes) in [("large", GROUP_BYTES_MAX - 100), ("small", 10)] {
+        let [tenant, namespace, name] = ["t", "n", name].map(str::to_owned);
+        let key = GroupKey { tenant, namespace, name };
+        let packed = "x".repeat(bytes).into();
+        let group = Command::SetRuleGroup { key, packed, groups_max: 2, time_ms: 0 };
+        assert_eq!(nodes[0].cluster.propose(group).await.unwrap(), Answer::Done);
+    }
+    until("all have both", || nodes.iter().all(|n| n.cluster.state().rules.all().count() == 2))
+        .await;
 }

@@ -1,17 +1,19 @@
 //! A network in memory. Sockets would let the paused clock advance while bytes are on their way.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io::{Error, ErrorKind, Result};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use cluster::{Channel, ClusterError, Dial};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
+use tokio::time::{Instant, Sleep, sleep};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::transport::Endpoint;
 
@@ -21,6 +23,12 @@ thread_local! {
     // All nodes of a test run on its thread.
     static LISTENERS: RefCell<BTreeMap<String, UnboundedSender<Result<DuplexStream>>>> =
         RefCell::default();
+    static BYTE_TIME: Cell<Duration> = Cell::default();
+}
+
+/// From now on, callers send at this rate on each connection.
+pub fn limit_rate(bytes_per_s: u32) {
+    BYTE_TIME.set(Duration::from_secs(1) / bytes_per_s);
 }
 
 pub struct Listener {
@@ -90,7 +98,7 @@ impl Link {
         let (stream, accepted) = tokio::io::duplex(BUFFER_BYTES);
         let sent = LISTENERS.with_borrow(|all| all.get(&self.to)?.send(Ok(accepted)).ok());
         sent.ok_or_else(|| Error::from(ErrorKind::ConnectionRefused))?;
-        Ok(TokioIo::new(Connection { stream, link: self }))
+        Ok(TokioIo::new(Connection { stream, link: self, busy: Box::pin(sleep(Duration::ZERO)) }))
     }
 }
 
@@ -98,6 +106,7 @@ impl Link {
 struct Connection {
     stream: DuplexStream,
     link: Link,
+    busy: Pin<Box<Sleep>>,
 }
 
 impl AsyncRead for Connection {
@@ -118,7 +127,12 @@ impl AsyncWrite for Connection {
         bytes: &[u8],
     ) -> Poll<Result<usize>> {
         self.link.check()?;
-        Pin::new(&mut self.stream).poll_write(cx, bytes)
+        if Instant::now() < self.busy.deadline() {
+            ready!(self.busy.as_mut().poll(cx));
+        }
+        let count = ready!(Pin::new(&mut self.stream).poll_write(cx, bytes))?;
+        self.busy.as_mut().reset(Instant::now() + BYTE_TIME.get() * count as u32);
+        Poll::Ready(Ok(count))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Result<()>> {
