@@ -32,6 +32,7 @@ use crate::tasks::{
 use crate::wire::RPC_BYTES_MAX;
 
 mod arrival;
+mod flags;
 mod pairs;
 
 /// A node's part in its cluster. Clones share it.

@@ -26,7 +26,7 @@ use crate::raft::{RaftDeps, RaftNode};
 use crate::recover;
 use crate::state::{self, ClusterState, MemberState, Registration, Role};
 use crate::steps;
-use crate::stray::SeedCheck;
+use crate::stray::{SeedCheck, Size};
 use crate::voters;
 use crate::wire::{Contact, Discovered, Heartbeat, HeartbeatReply, Reached};
 
@@ -51,6 +51,7 @@ pub struct Membership {
     pub lease: Lease,
     clock: Arc<dyn WallClock>,
     blocking: Blocking,
+    opened_at: Instant,
     random: Mutex<StdRng>,
     notes: Mutex<Notes>,
     listed: AtomicU64,
@@ -107,6 +108,8 @@ struct Notes {
     last_round: u64,
     /// Nodes without a cluster that answered the last round of discovery.
     sees: BTreeSet<NodeId>,
+    /// When another node last sent a heartbeat as the leader.
+    led_at: Option<Instant>,
 }
 
 impl Membership {
@@ -131,7 +134,7 @@ impl Membership {
         peers.learn_members(&raft.state());
         let lease = Lease::new(options.timings.lease, deps.clock.clone());
         Ok(Membership {
-            seed_check: Mutex::new(SeedCheck::new(&options.seeds)),
+            seed_check: Mutex::new(SeedCheck::new(&options.seeds, options.bootstrap_expect)),
             options,
             identity,
             peers,
@@ -139,6 +142,7 @@ impl Membership {
             lease,
             clock: deps.clock,
             blocking: deps.blocking,
+            opened_at: Instant::now(),
             random: Mutex::new(random),
             notes: Mutex::default(),
             listed: AtomicU64::new(0),
@@ -241,10 +245,13 @@ impl Membership {
             matches!(member.state, MemberState::Joining | MemberState::Active) && live.contains(id)
         });
         let receivers = able.clone().filter(|(_, member)| member.roles.contains(&Role::Receive));
+        let receivers = receivers.count();
+        let has_absent =
+            state.members.keys().any(|id| !live.contains(id) && state.has_lasting_disk(*id));
         // Nodes that take no writes never outvote a single one that does.
-        able.count() >= VOTERS_MIN
-            && receivers.count() != 1
-            && self.raft.applied_voters().len() < VOTERS_MIN
+        let could_vote =
+            able.count() >= VOTERS_MIN && receivers != 1 || receivers > 1 && has_absent;
+        could_vote && self.raft.applied_voters().len() < VOTERS_MIN
     }
 
     /// A number from the node's one source of randomness.
@@ -262,8 +269,12 @@ impl Membership {
 
     /// Whether the node has been without a lease for so long that the others may have removed it.
     pub fn is_forgotten(&self) -> bool {
-        let until = self.lease.until();
-        until.is_some_and(|until| until.elapsed() >= self.options.timings.voter_silent_max)
+        let since = self.lease.until().or(self.notes.lock().led_at).unwrap_or(self.opened_at);
+        since.elapsed() >= self.options.timings.voter_silent_max && !self.votes_alone()
+    }
+
+    pub(crate) fn votes_alone(&self) -> bool {
+        self.raft.voters().are(&[self.node_id()].into())
     }
 
     /// Sets what the node waits for, and logs it if it is new.
@@ -310,19 +321,8 @@ impl Membership {
         self.notes.lock().sees = sees;
     }
 
-    /// Whether the cluster has no other member.
-    pub(crate) fn is_alone(&self) -> bool {
-        self.raft.state().members.len() <= 1
-    }
-
-    /// A node with other members is no stray: the address of an old seed may have been reused.
-    fn may_be_stray(&self) -> bool {
-        let is_alone = self.is_alone();
-        let mut check = self.seed_check.lock();
-        if !is_alone {
-            *check = SeedCheck::Passed;
-        }
-        *check != SeedCheck::Passed
+    pub(crate) fn may_be_stray(&self) -> bool {
+        !self.seed_check.lock().may_take_lease(Size::of(&self.raft.state()))
     }
 
     /// Answers a heartbeat. A node whose applied state is old, or that may be a stray or run on an
@@ -349,6 +349,9 @@ impl Membership {
                 faults: self.reports.lock().own(&self.lease),
                 pairs: PairReport::default(),
             };
+        }
+        if from != self.node_id() {
+            self.notes.lock().led_at = Some(Instant::now());
         }
         self.files.lock().reported.clone_from(&heartbeat.files);
         let mut heartbeat = heartbeat.clone();

@@ -17,6 +17,7 @@ mod custody;
 mod cutoffs;
 mod deletions;
 mod expiry;
+mod flags;
 mod glob;
 mod hashring;
 mod member;
@@ -41,6 +42,7 @@ pub use cutoffs::{
 };
 pub use deletions::Deletion;
 pub use expiry::{Confirmation, ExpiryChange, JobTrouble};
+pub use flags::{ENDPOINTS_MAX, Endpoint};
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
 pub use pairs::{PAIRS_MAX, Pair, PairKey, PairTerm, STANDBY_KEPT_MS};
@@ -79,7 +81,7 @@ pub const NAME_BYTES_MAX: usize = 253;
 /// Most copies of a sample.
 pub const REPLICATION_FACTOR_MAX: u32 = 9;
 /// The [version](ClusterState::version) that this build can apply.
-pub const VERSION: u32 = 11;
+pub const VERSION: u32 = 12;
 
 /// A number that must not appear in a log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +106,7 @@ pub struct ClusterState {
     /// Secret seed of the tenants' series ids (see [`proto::ids::tenant_seed`]).
     pub cluster_seed: Secret,
     /// The nodes that founded the cluster. No ring gets a table before as many nodes have
-    /// registered.
+    /// registered. Empty once a member was removed, or the cluster was recovered.
     pub founders: BTreeSet<NodeId>,
     /// Every member.
     pub members: BTreeMap<NodeId, Member>,
@@ -125,7 +127,8 @@ pub struct ClusterState {
     /// zones are failure domains, tenants are placed on a few nodes, and series can be deleted;
     /// from version 9 on, nodes write to each other through the service `PeerWrites`; from
     /// version 10 on, they record runs and takeovers of the bucket; from version 11 on, they send
-    /// each other short ids, elect the servers of HA pairs, and keep series by selector.
+    /// each other short ids, elect the servers of HA pairs, and keep series by selector; from
+    /// version 12 on, they record the copies and the endpoints that their flags ask for.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -167,6 +170,9 @@ pub struct ClusterState {
     custody: custody::Custody,
     #[serde(default, skip_serializing_if = "expiry::Expiry::is_empty")]
     expiry: expiry::Expiry,
+    /// See [`ClusterState::records_flags`].
+    #[serde(default, skip_serializing_if = "flags::Flags::is_empty")]
+    flags: flags::Flags,
     /// See [`ClusterState::pairs`].
     #[serde(default, skip_serializing_if = "pairs::Pairs::is_empty")]
     pairs: pairs::Pairs,
@@ -302,6 +308,17 @@ impl ClusterState {
             return false;
         };
         new.name == old.name && new.joined > old.joined
+    }
+
+    pub(crate) fn is_replaced(&self, id: NodeId) -> bool {
+        self.members.keys().any(|other| self.replaces(*other, id))
+    }
+
+    /// Whether a member that is down can be expected to return with its Raft log.
+    pub(crate) fn has_lasting_disk(&self, id: NodeId) -> bool {
+        self.members.get(&id).is_some_and(|member| {
+            member.state == MemberState::Active && member.roles.contains(&Role::Receive)
+        }) && !self.is_replaced(id)
     }
 
     /// Whether the disk of a member counts as gone.

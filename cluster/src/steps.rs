@@ -43,7 +43,7 @@ pub struct Known<'a> {
     pub silence: &'a Silence,
     /// The evaluators that were unreachable lately.
     pub outages: &'a Outages,
-    /// The nodes that vote.
+    /// The nodes that must hand over their votes before they are removed.
     pub vote: &'a BTreeSet<NodeId>,
     /// Cluster time, milliseconds since 1970.
     pub now_ms: i64,
@@ -82,6 +82,13 @@ impl Known<'_> {
         let version = applied.fold(VERSION, u32::min);
         let unshipped = self.keeping.unshipped(self.now_ms);
         (version > self.state.version).then_some(Command::RaiseVersion { version, unshipped })
+    }
+
+    /// Gives a ring the copies that all its nodes ask for. Writes wait for this.
+    pub fn next_raise(&self) -> Option<Change> {
+        let mut rings = self.state.hashrings.values();
+        let ring = rings.find(|ring| self.state.due_copies(ring).is_some())?;
+        Some(Change::RaiseCopies { hashring: ring.name.clone(), time_ms: self.now_ms })
     }
 
     /// The next switch between counting nodes and counting zones. It waits for nodes that are down,

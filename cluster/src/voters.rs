@@ -78,6 +78,14 @@ pub struct Candidate {
     pub fitness: Fitness,
 }
 
+impl Candidate {
+    /// A node that is down or removed, but may return with its disk. It is the last choice, and
+    /// must not make a node that takes no writes a part of every quorum.
+    pub fn absent(id: NodeId) -> Candidate {
+        Candidate { id, zone: String::new(), receives: false, votes: true, fitness: Fitness::Lost }
+    }
+}
+
 /// The largest odd number of voters that so many nodes have.
 pub fn largest_odd(nodes: usize) -> usize {
     let most = nodes.min(VOTERS_MAX);

@@ -24,6 +24,11 @@ pub(crate) fn step(state: &ClusterState, change: &Change) -> String {
         Change::SwitchDomain { hashring, .. } => {
             return format!("hashring {hashring} switches between counting nodes and zones");
         }
+        Change::RaiseCopies { hashring, .. } => {
+            return format!(
+                "hashring {hashring} keeps more copies, because all its nodes ask for them"
+            );
+        }
         _ => return OTHER.to_owned(),
     };
     match command {

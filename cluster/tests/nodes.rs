@@ -7,6 +7,7 @@
 mod nodes {
     pub mod bootstrap;
     pub mod failures;
+    pub mod growth;
     pub mod harness;
     pub mod lies;
     pub mod network;

@@ -2,6 +2,7 @@
 
 use super::Cluster;
 use crate::arrival::{Missing, PROBING_VERSION};
+use crate::stray::Size;
 
 impl Cluster {
     /// Records whether this node is ready. All nodes learn it with the next heartbeats.
@@ -9,10 +10,9 @@ impl Cluster {
         self.membership.reports.lock().is_unready = !is_ready;
     }
 
-    /// Says why this node takes no lease, if it is alone and a seed cannot be in its cluster.
+    /// Says why this node takes no lease, if its cluster is not the one that its flags describe.
     pub fn why_stray(&self) -> Option<String> {
-        let why = self.membership.seed_check.lock().why_stray();
-        why.filter(|_| self.state().members.len() == 1)
+        self.membership.seed_check.lock().why_stray(Size::of(&self.state()))
     }
 
     /// Names a link with a live node that has not worked since this process began.

@@ -26,6 +26,8 @@ pub struct Heartbeats {
     /// Nodes that were down under the previous leader: they get no grace period.
     down_before: BTreeSet<NodeId>,
     heard: BTreeMap<NodeId, Heard>,
+    /// When nodes last answered that they do not know this leader.
+    unaware: BTreeMap<NodeId, Instant>,
     clock: ClusterClock,
     /// After this time without a grant a node surely has no lease.
     lease_max: Duration,
@@ -71,6 +73,8 @@ pub struct Progress {
     pub listed_least: Option<NodeId>,
     /// Nodes that surely have no lease.
     pub without_lease: BTreeSet<NodeId>,
+    /// Nodes that are up, but count as down because Raft has not told them of this leader.
+    pub unaware: BTreeSet<NodeId>,
     /// The version that nodes can apply, as far as they answered this leader.
     pub versions: BTreeMap<NodeId, u32>,
 }
@@ -113,6 +117,7 @@ impl Heartbeats {
             began: Instant::now(),
             down_before,
             heard: BTreeMap::new(),
+            unaware: BTreeMap::new(),
             clock: ClusterClock::default(),
             lease_max: timings.lease + 2 * timings.heartbeat,
             granted: BTreeMap::new(),
@@ -134,6 +139,9 @@ impl Heartbeats {
         if let Some(known) = answer.known {
             let stood = Duration::from_millis(known.stood_ms);
             self.clock.follow(known.time_ms, now.checked_sub(stood).unwrap_or(now));
+        }
+        if answer.is_unaware {
+            self.unaware.insert(id, now);
         }
         let newer = self.heard.get(&id).is_none_or(|h| h.round <= round);
         // A node that does not know this leader may still go by the leases of the last one.
@@ -170,6 +178,7 @@ impl Heartbeats {
         self.granted.retain(|id, at| {
             nodes.contains(id) || now.saturating_duration_since(*at) < self.lease_max
         });
+        self.unaware.retain(|_, at| now.saturating_duration_since(*at) < self.down_after);
         self.round += 1;
         self.required = self.applied_by_all.max(round.applied);
         let mut heartbeats = Vec::with_capacity(nodes.len());
@@ -263,6 +272,7 @@ impl Heartbeats {
             listed: listed.map_or(0, |(listed, _)| listed),
             listed_least: listed.map(|(_, id)| id),
             without_lease,
+            unaware: self.unaware.keys().copied().collect(),
             versions: self.heard.iter().map(|(id, heard)| (*id, heard.reached.version)).collect(),
         }
     }

@@ -110,7 +110,9 @@ impl ClusterState {
                 Ok(())
             }
             Command::SetCopies { hashring, replication_factor, time_ms } => {
-                self.set_copies(index, hashring, *replication_factor, *time_ms)
+                self.set_copies(index, hashring, *replication_factor, *time_ms)?;
+                self.overrule_asked_copies(hashring);
+                Ok(())
             }
             Command::FlushRing { hashring, since } => {
                 let ring = self.hashrings.get_mut(hashring);
@@ -280,6 +282,7 @@ impl ClusterState {
             member.is_empty = true;
         }
         self.members.insert(wanted.id, member);
+        self.record_asked_copies(wanted.id, wanted.hashring.replication_factor);
         if receives && let Some(ring) = self.hashrings.get_mut(&wanted.hashring.name) {
             ring.nodes.insert(wanted.id);
         }
@@ -341,6 +344,7 @@ impl ClusterState {
         ring.nodes.remove(&node);
         if ring.nodes.is_empty() && !is_routed && name != DEFAULT_HASHRING {
             self.hashrings.remove(&name);
+            self.flags.forget_ring(&name);
         }
     }
 

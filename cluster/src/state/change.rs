@@ -1,6 +1,8 @@
 //! An entry of the Raft log.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 
 use proto::NodeId;
 use serde::{Deserialize, Serialize};
@@ -8,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::custody::{CUSTODY_VERSION, CustodyChange};
 use super::cutoffs::{CUTOFFS_VERSION, CutoffChange};
 use super::expiry::{EXPIRY_VERSION, ExpiryChange};
+use super::flags::{Endpoint, FLAGS_VERSION};
 use super::pairs::{PAIRS_VERSION, PairChange, PairKey};
 use super::placements::{Assignment, PLACEMENT_VERSION, Remains};
 use super::restore::{Part, Restore};
@@ -15,7 +18,7 @@ use super::series_deletions::{DeletionChange, SERIES_DELETIONS_VERSION};
 use super::zones::ZONES_VERSION;
 use super::{Answer, ClusterState, Command};
 
-/// Approximate size of one tenant in an entry.
+/// Approximate size of one tenant or endpoint in an entry.
 const TENANT_BYTES: usize = 200;
 
 /// A change of the agreed state. [`Command`] is public and callers may match on all of it, so new
@@ -64,6 +67,14 @@ pub enum Change {
     Pair(PairKey, PairChange),
     /// Changes a tenant's retention by selector.
     Cutoffs(String, CutoffChange),
+    /// Gives a hashring the copies that its nodes ask for, if that is due.
+    RaiseCopies {
+        hashring: String,
+        /// Cluster time, milliseconds since 1970.
+        time_ms: i64,
+    },
+    /// Records the endpoints that a member reads.
+    ReportEndpoints { node: NodeId, endpoints: Arc<BTreeSet<Endpoint>> },
     /// Has no tag of its own, so its bytes are those that earlier releases write and read.
     #[serde(untagged)]
     Command(Command),
@@ -89,6 +100,7 @@ impl Change {
             Change::Place { .. } | Change::ReportRemains { .. } => PLACEMENT_VERSION,
             Change::Expiry(_) => EXPIRY_VERSION,
             Change::Pair(..) => PAIRS_VERSION,
+            Change::RaiseCopies { .. } | Change::ReportEndpoints { .. } => FLAGS_VERSION,
             Change::Command(command) => command.version(),
         }
     }
@@ -99,7 +111,9 @@ impl Change {
             Change::NextGeneration { .. }
             | Change::SwitchDomain { .. }
             | Change::Custody(_)
+            | Change::RaiseCopies { .. }
             | Change::Pair(..) => 0,
+            Change::ReportEndpoints { endpoints, .. } => endpoints.len() * TENANT_BYTES,
             Change::Restore { part, .. } => part.bytes(),
             Change::Place { moves, .. } => moves.len() * TENANT_BYTES,
             Change::ReportRemains { remains, .. } => remains.tenants.len() * TENANT_BYTES,
@@ -120,12 +134,16 @@ impl From<Command> for Change {
 impl fmt::Display for Change {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Change::NextGeneration { .. } | Change::SwitchDomain { .. } | Change::Custody(_) => {
+            Change::NextGeneration { .. }
+            | Change::SwitchDomain { .. }
+            | Change::Custody(_)
+            | Change::RaiseCopies { .. } => {
                 write!(f, "{self:?}")
             }
             Change::Restore { restore, .. } => write!(f, "{restore:?}"),
             Change::Place { moves, .. } => write!(f, "Place {} tenants", moves.len()),
             Change::ReportRemains { node, .. } => write!(f, "ReportRemains of {node}"),
+            Change::ReportEndpoints { node, .. } => write!(f, "ReportEndpoints of {node}"),
             // Its selectors may be secrets.
             Change::DeleteSeries(_) => f.write_str("DeleteSeries"),
             Change::Expiry(_) => f.write_str("Expiry"),
@@ -173,6 +191,13 @@ impl ClusterState {
                 Answer::Done
             }
             Change::Pair(key, change) => self.change_pair(key, change),
+            Change::RaiseCopies { hashring, time_ms } => self
+                .raise_copies(index, hashring, *time_ms)
+                .map_or_else(Answer::Refused, |()| Answer::Done),
+            Change::ReportEndpoints { node, endpoints } => {
+                self.record_endpoints(*node, endpoints);
+                Answer::Done
+            }
             Change::Command(command) => self.apply(index, command),
         };
         self.follow_members_with_deletions();

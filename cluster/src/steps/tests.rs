@@ -135,6 +135,7 @@ impl Play {
             applied: reached,
             listed: reached,
             listed_least: None,
+            unaware: BTreeSet::new(),
             without_lease: silent.copied().collect(),
             versions: self.answered.iter().map(|id| (*id, VERSION)).collect(),
         };

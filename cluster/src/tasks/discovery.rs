@@ -1,6 +1,6 @@
 //! Rounds of discovery: ask all seeds, decide, persist, act. They end when the node is registered,
 //! and begin again when it has had no lease for long: its cluster may have been recovered. A node
-//! that is alone keeps asking its seeds, because it may be a stray.
+//! of a small cluster keeps asking its seeds, because it may be a stray.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,11 +17,12 @@ use crate::membership::Membership;
 use crate::options::SEEDS_MAX;
 use crate::peers::Method;
 use crate::seed::Seed;
-use crate::stray::{Rival, RivalKind};
+use crate::state::ClusterState;
+use crate::stray::{Rival, RivalKind, SeedRound, Size};
 use crate::wire::{ANYONE, Contact, Discover, Discovered};
 
-/// A registered node that is alone skips all rounds but one of so many.
-const ALONE_ROUNDS: u64 = 10;
+/// A registered node that heeds rivals skips all rounds but one of so many.
+const CHECK_ROUNDS: u64 = 10;
 
 /// Runs until the node must start anew.
 ///
@@ -30,8 +31,11 @@ const ALONE_ROUNDS: u64 = 10;
 pub async fn run(membership: Arc<Membership>) -> Result<()> {
     let has_seeds = !membership.options.seeds.is_empty();
     for number in 0.. {
-        let checks_seeds = has_seeds && number % ALONE_ROUNDS == 0 && membership.is_alone();
-        let is_registered = membership.is_registered(&membership.raft.state());
+        let state = membership.raft.state();
+        let checks_seeds = has_seeds
+            && number % CHECK_ROUNDS == 0
+            && membership.seed_check.lock().heeds_rivals(Size::of(&state));
+        let is_registered = membership.is_registered(&state);
         if checks_seeds || membership.is_forgotten() || !is_registered {
             round(&membership).await?;
         }
@@ -125,9 +129,15 @@ async fn ask_seeds(membership: &Membership) -> (Vec<Discovered>, bool) {
     let (seeds, mut refusal) = resolve_seeds(membership).await;
     let calls = seeds.iter().map(|seed| ask(membership, seed, &hello));
     let mut found = BTreeMap::new();
-    let mut rival = None;
-    for (seed, answer) in seeds.iter().zip(join_all(calls).await) {
-        rival = rival.or_else(|| rival_of(seed, &answer, &membership.contact()));
+    let responses = join_all(calls).await;
+    let me = membership.contact();
+    let state = membership.raft.state();
+    let mut round = SeedRound { addresses: seeds.len(), ..SeedRound::default() };
+    for (seed, answer) in seeds.iter().zip(responses) {
+        match rival_of(seed, &answer, &me, &state) {
+            Some(rival) => _ = round.rival.get_or_insert(rival),
+            None => round.friends.extend(answer.is_ok().then(|| seed.clone())),
+        }
         match answer {
             Ok(answer) => {
                 found.insert(answer.me.id, answer);
@@ -143,9 +153,12 @@ async fn ask_seeds(membership: &Membership) -> (Vec<Discovered>, bool) {
     }
     membership.note_refusal(refusal);
     // A node without a cluster is no stray. It waits in `decide`.
-    let rival = rival.filter(|_| membership.identity.cluster_id().is_some());
-    membership.seed_check.lock().record_round(rival);
-    let is_seed = found.remove(&membership.node_id()).is_some();
+    round.rival.take_if(|_| membership.identity.cluster_id().is_none());
+    let is_seed = found.remove(&me.id).is_some();
+    // A list may name nodes that have yet to start. Those that DNS finds exist.
+    let is_list = Seed::check_founding(&membership.options.seeds).is_ok();
+    round.may_grow = (is_seed || seeds.contains(&me.address)) && (is_list || seeds.len() == 1);
+    membership.seed_check.lock().record_round(round, Size::of(&state));
     let answers: Vec<Discovered> = found.into_values().collect();
     learn(membership, &answers);
     (answers, is_seed)
@@ -155,11 +168,21 @@ fn rival_of(
     seed: &str,
     response: &std::result::Result<Discovered, Status>,
     me: &Contact,
+    state: &ClusterState,
 ) -> Option<Rival> {
     let kind = match response {
         // A node does not trust itself if its certificate has expired.
         _ if seed == me.address => return None,
         Ok(found) if found.me.id == me.id && found.me.address != me.address => {
+            RivalKind::CopiedDisk
+        }
+        // The seed has a lease in this cluster, and not from this node, which is its only member.
+        Ok(found)
+            if found.me.id != me.id
+                && found.cluster == state.cluster_id
+                && found.is_member.is_some()
+                && state.members.keys().eq([&me.id]) =>
+        {
             RivalKind::CopiedDisk
         }
         Ok(_) => return None,
@@ -248,8 +271,9 @@ mod tests {
         ];
         for (status, expected) in table {
             let response = Err(status);
-            assert_eq!(rival_of("h:2", &response, &me).map(|rival| rival.kind), expected);
-            assert_eq!(rival_of("h:1", &response, &me), None);
+            let state = ClusterState::default();
+            assert_eq!(rival_of("h:2", &response, &me, &state).map(|rival| rival.kind), expected);
+            assert_eq!(rival_of("h:1", &response, &me, &state), None);
         }
     }
 }

@@ -61,9 +61,10 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         let nodes = members(membership);
         let state = membership.raft.state();
         let mut withheld = membership.withheld(&state, &membership.progress());
-        // A removed node stays in the Raft group for a moment. Barriers would wait for its lease.
-        withheld.extend(nodes.iter().filter(|id| !state.members.contains_key(id)));
         withheld.retain(|id| !needs_lease(*id, membership.node_id(), &voters.all()));
+        // A removed node stays in the Raft group for a while. Barriers would wait for its lease.
+        let removed = nodes.iter().filter(|id| !state.members.contains_key(id));
+        withheld.extend(removed.filter(|id| **id != membership.node_id() && state.is_complete()));
         let now = Instant::now();
         let heartbeats = leader.lock().next_round(Round {
             now,
@@ -80,7 +81,10 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         let faults = membership.reports.lock().report(&membership.lease.live());
         let pairs = membership.pairs.lock().sightings.clone();
         membership.heard_loads.lock().retain(|id, _| nodes.contains(id));
+        // A node that has joined a stray may have no flags that tell it so.
+        let is_stray = membership.votes_alone() && membership.may_be_stray();
         for (id, mut heartbeat) in heartbeats {
+            heartbeat.grant.take_if(|_| is_stray);
             heartbeat.incarnations.clone_from(&incarnations);
             heartbeat.files.clone_from(&files);
             heartbeat.faults.clone_from(&faults);

@@ -28,10 +28,11 @@ pub async fn run(membership: Arc<Membership>) {
     let mut delay = Delay::default();
     loop {
         let state = membership.raft.state();
-        let members = state.members.keys().copied().collect();
+        let mut nodes = membership.raft.voters().all();
+        nodes.extend(state.members.keys());
         let lease = &membership.lease;
         let live = lease.valid().then(|| lease.live());
-        silence.update(&members, live.as_deref());
+        silence.update(&nodes, live.as_deref());
         outages.update(
             &state,
             |id| silence.of(id).is_some(),
@@ -109,6 +110,7 @@ struct View<'a> {
     progress: Arc<Progress>,
     withheld: BTreeSet<NodeId>,
     silent_max: Duration,
+    replace_after: Duration,
 }
 
 impl View<'_> {
@@ -128,6 +130,7 @@ impl View<'_> {
             vote: raft.voters().all(),
             up_to_date: raft.up_to_date(),
             silent_max: membership.options.timings.voter_silent_max,
+            replace_after: membership.options.timings.replace_after,
         }
     }
 
@@ -143,13 +146,13 @@ impl View<'_> {
         if !self.has_lease || !self.state.is_complete() {
             return Ok(());
         }
-        if let Some(command) = self.next_step(membership) {
+        let wanted = voters::choose(&self.candidates());
+        if let Some(command) = self.next_step(membership, &wanted) {
             tracing::info!("{}", wording::step(&self.state, &command));
             if let Written::Applied { answer: Answer::Done, .. } = raft.write(command).await {
                 return Ok(());
             }
         }
-        let wanted = voters::choose(&self.candidates());
         if !raft.voters().are(&wanted) && self.is_quorum_live(&wanted) {
             raft.set_voters(&wanted).await?;
             tracing::info!("the voters are now {}", wording::nodes(&self.state, &wanted));
@@ -174,46 +177,73 @@ impl View<'_> {
         self.silence.of(id).is_some()
     }
 
+    /// A node that gets no log does not learn of a new leader, and so stays silent although it
+    /// responds.
+    fn is_unresponsive(&self, id: NodeId) -> bool {
+        self.is_silent(id) && !self.progress.unaware.contains(&id)
+    }
+
     /// Whether a node was removed, or is lost and does not answer. A lost node that answers again
     /// needs the log for its lease. A leader that leaves is gone once it does not vote any more:
     /// while it follows its own log, Raft lets it lead on.
     fn is_gone(&self, id: NodeId) -> bool {
         !self.state.members.contains_key(&id)
-            || self.state.is_lost(id) && self.is_silent(id)
+            || self.state.is_lost(id) && self.is_unresponsive(id)
             || id == self.me && self.withheld.contains(&id)
     }
 
     fn should_follow(&self, id: NodeId) -> bool {
-        let is_gone = self.state.is_lost(id) && (self.is_silent(id) || !self.has_lease)
+        let is_gone = self.state.is_lost(id) && (self.is_unresponsive(id) || !self.has_lease)
             || id == self.me && self.withheld.contains(&id);
         !self.follow.contains(&id) && !is_gone
     }
 
     /// The next step of a member, or the next version of the agreed state.
-    fn next_step(&self, membership: &Membership) -> Option<Change> {
-        let options = &membership.options;
+    fn next_step(&self, membership: &Membership, wanted: &BTreeSet<NodeId>) -> Option<Change> {
         let now_ms = membership.lease.cluster_time_ms()?;
+        let mut vote = self.vote.clone();
+        vote.retain(|id| !(wanted.contains(id) && self.may_return(*id)));
         let known = Known {
             state: &self.state,
             progress: &self.progress,
             silence: self.silence,
             outages: self.outages,
-            vote: &self.vote,
+            vote: &vote,
             now_ms,
-            replace_after: options.timings.replace_after,
+            replace_after: self.replace_after,
             keeping: membership.expiring(&self.state, now_ms),
         };
         // A drained node of an earlier release follows the log for a moment, and would crash.
-        let is_followed = self.follow.iter().any(|id| !self.state.members.contains_key(id));
+        let is_followed = self
+            .follow
+            .iter()
+            .any(|id| !self.state.members.contains_key(id) && !self.is_silent(*id));
         let may_raise = self.state.version == 0 || !is_followed;
         let step = known.next_version(self.silent_max).filter(|_| may_raise);
-        let step = step.or_else(|| known.next());
-        step.map(Change::from).or_else(|| known.next_switch())
+        let step = step.map(Change::from).or_else(|| known.next_raise());
+        step.or_else(|| known.next().map(Change::from)).or_else(|| known.next_switch())
     }
 
     fn candidates(&self) -> Vec<Candidate> {
         let members = self.state.members.iter();
-        members.filter_map(|(id, member)| self.candidate(*id, member)).collect()
+        let present = members.filter_map(|(id, member)| self.candidate(*id, member));
+        let removed = self.vote.iter().filter(|id| self.may_return(**id));
+        // Without the vote of a third member that is down, one node would vote alone.
+        let down = self.follow.difference(&self.vote);
+        let down = down.filter(|id| self.is_silent(**id) && self.state.has_lasting_disk(**id));
+        present.chain(removed.chain(down).copied().map(Candidate::absent)).collect()
+    }
+
+    /// Whether a voter is removed, or about to be, only because it has been down for long. It keeps
+    /// its vote while no other node can take it, so that its return can restore the quorum.
+    fn may_return(&self, id: NodeId) -> bool {
+        // All other nodes hand over their votes before they are removed.
+        let Some(member) = self.state.members.get(&id) else { return true };
+        member.state == MemberState::Lost
+            && member.roles.contains(&Role::Receive)
+            && self.withheld.contains(&id)
+            && self.silence.of(id).is_some_and(|silent| silent >= self.replace_after)
+            && !self.state.is_replaced(id)
     }
 
     /// The member as a candidate; `None` if it neither votes nor could.

@@ -35,7 +35,10 @@ pub async fn run(membership: Arc<Membership>) {
             Some(_) => drain.is_removed && drain.is_asked || is_removed(&membership).await,
         };
         *membership.drain.lock() = drain;
-        let is_known = is_registered && !membership.is_forgotten() && !drain.is_removed;
+        let is_known = is_registered
+            && !state.lacks_flags_of(membership.node_id())
+            && !membership.is_forgotten()
+            && !drain.is_removed;
         let pause = match is_known || drain.is_asked {
             true => Duration::MAX,
             false => register(&membership).await,
@@ -68,7 +71,7 @@ async fn register(membership: &Membership) -> Duration {
     match membership.propose(command).await {
         Ok(Answer::Done) => {
             membership.note("");
-            warn_of_other_replication_factor(membership);
+            warn_of_more_copies(membership);
             timings.heartbeat
         }
         Ok(Answer::Refused(reason)) | Err(ClusterError::Refused(reason)) => {
@@ -82,17 +85,16 @@ async fn register(membership: &Membership) -> Duration {
     }
 }
 
-fn warn_of_other_replication_factor(membership: &Membership) {
+fn warn_of_more_copies(membership: &Membership) {
     let asked = membership.options.replication_factor;
     let state = membership.raft.state();
     let Some(ring) = state.hashrings.get(&membership.options.hashring) else { return };
-    if ring.replication_factor != asked {
+    if ring.replication_factor > asked {
         tracing::warn!(
             hashring = ring.name,
             kept = ring.replication_factor,
             asked,
-            "the hashring keeps its replication factor; --receive.replication-factor counts only \
-             when a ring is made"
+            "the hashring keeps its replication factor; only `granary ring set` lowers it"
         );
     }
 }

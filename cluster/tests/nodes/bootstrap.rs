@@ -197,13 +197,16 @@ async fn a_node_of_another_cluster_is_refused() {
     assert!(refused.message().contains("belongs to cluster"), "{refused}");
     there.kill().await;
 
-    let seeds = vec![here.address.clone()];
-    let there = theirs.start(listen(), &seeds, 0).await;
+    let listener = listen();
+    let seeds = vec![here.address.clone(), listener.address.clone()];
+    let there = theirs.start(listener, &seeds, 0).await;
     until("it says so", || there.cluster.status().message.contains("refused")).await;
     assert_eq!(here.cluster.state().members.len(), 1);
     tokio::time::sleep(std::time::Duration::from_secs(60)).await;
     assert!(!there.cluster.lease().valid(), "it would serve as if it were a member");
     assert!(here.cluster.lease().valid());
     here.kill().await;
+    tokio::time::sleep(std::time::Duration::from_secs(60)).await;
+    assert!(!there.cluster.lease().valid(), "the other cluster is only down");
     there.kill().await;
 }

@@ -62,6 +62,13 @@ impl Place {
         }
     }
 
+    /// Another place with a copy of this one's disk.
+    pub fn copy(&self) -> Place {
+        let copy = Place::new(&self.name, &self.ring, self.seed + 1, &self.cut);
+        copy.disk.become_copy_of(&self.disk);
+        copy
+    }
+
     /// The name of its node.
     pub fn name(&self) -> &str {
         &self.name

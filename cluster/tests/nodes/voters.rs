@@ -1,8 +1,9 @@
 //! Voters that are lost, silent, or come back.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
-use cluster::{Answer, Command, MemberState};
+use cluster::{Answer, ClusterOptions, Command, MemberState};
 use proto::NodeId;
 
 use super::harness::{Node, Place, start_all, until, until_ready};
@@ -161,11 +162,150 @@ async fn a_drained_node_gets_no_lease_after_its_removal() {
         until("it is removed", || state().is_none()).await;
         for _ in 0..100 {
             assert!(!node.cluster.lease().valid(), "n{number} has a lease as {:?}", state());
-            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+            tokio::time::sleep(Duration::from_millis(20)).await;
         }
         node.kill().await;
     }
     for node in nodes {
         node.kill().await;
     }
+}
+
+/// Starts three founders that have taken writes. A node is lost after 15 seconds.
+async fn start_impatient(places: &mut [Place], retention_ms: i64) -> Vec<Node> {
+    let listeners = [listen(), listen(), listen()];
+    let seeds = listeners.each_ref().map(|listener| listener.address.clone());
+    let mut nodes = Vec::new();
+    for (place, listener) in places.iter_mut().zip(listeners) {
+        nodes.push(place.start_with(listener, &seeds, 3, impatient(retention_ms)).await);
+    }
+    until_ready(&nodes).await;
+    assert_eq!(nodes[0].cluster.open_ring("default").await.unwrap(), Answer::Done);
+    nodes
+}
+
+fn impatient(retention_ms: i64) -> impl FnOnce(&mut ClusterOptions) {
+    move |options| {
+        options.timings.replace_after = Duration::from_secs(15);
+        options.keeping.retention_ms = retention_ms;
+    }
+}
+
+async fn until_removed(id: NodeId, nodes: &[Node]) {
+    until("it is removed", || nodes.iter().all(|n| !n.cluster.state().members.contains_key(&id)))
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_was_removed_after_a_long_absence_restores_the_quorum() {
+    let mut places = three();
+    let mut nodes = start_impatient(&mut places, 0).await;
+    let absent = nodes.pop().unwrap();
+    let id = absent.cluster.node_id();
+    absent.kill().await;
+    until_removed(id, &nodes).await;
+    tokio::time::sleep(Duration::from_secs(60)).await;
+    let leader = nodes.iter().position(|node| node.cluster.leads()).unwrap();
+    nodes.remove(leader).kill().await;
+    until("the quorum is gone", || !nodes[0].cluster.lease().valid()).await;
+
+    let seeds = [nodes[0].address.clone()];
+    nodes.push(places[2].start(listen(), &seeds, 0).await);
+    until_ready(&nodes).await;
+    agree(&nodes[1], "t").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_absent_voter_gives_way_to_a_new_node() {
+    let mut nodes = start_impatient(&mut three(), 0).await;
+    let absent = nodes.pop().unwrap();
+    let id = absent.cluster.node_id();
+    absent.kill().await;
+    until_removed(id, &nodes).await;
+    let seeds = [nodes[0].address.clone()];
+    nodes.push(Place::new("n3", "default", 77, &Cut::default()).start(listen(), &seeds, 0).await);
+    until("the new node votes", || nodes[0].cluster.voters() == ids(&nodes)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_disk_an_operator_declares_gone_keeps_no_vote() {
+    let mut nodes = start_impatient(&mut three(), 0).await;
+    let gone = nodes.remove(nodes.iter().position(|node| !node.cluster.leads()).unwrap());
+    let id = gone.cluster.node_id();
+    gone.kill().await;
+    until("it is down", || !nodes[0].cluster.lease().live().contains(&id)).await;
+    let removed = nodes[0].cluster.change_member(id, MemberState::Active, MemberState::Lost);
+    assert_eq!(removed.await.unwrap(), Answer::Done);
+    until_removed(id, &nodes).await;
+    assert_eq!(nodes[0].cluster.voters().len(), 1);
+}
+
+/// Without a bucket, a lost node stays a member until its samples have expired.
+#[tokio::test(start_paused = true)]
+async fn a_lost_member_rejoins_under_a_leader_that_it_has_never_heard_of() {
+    const RETENTION_MS: i64 = 1 << 40;
+    let cut = Cut::default();
+    let mut places =
+        Vec::from_iter((0..4).map(|n| Place::new(&format!("n{n}"), "default", n, &cut)));
+    let mut nodes = start_impatient(&mut places, RETENTION_MS).await;
+    let seeds = Vec::from_iter(nodes.iter().map(|node| node.address.clone()));
+    let lost = places[3].start_with(listen(), &seeds, 0, impatient(RETENTION_MS)).await;
+    let id = lost.cluster.node_id();
+    let state_at = |node: &Node| node.cluster.state().members.get(&id).map(|member| member.state);
+    until("it takes part", || state_at(&lost) == Some(MemberState::Active)).await;
+    cut.set(&[&lost.address]);
+    until("it is lost", || state_at(&nodes[0]) == Some(MemberState::Lost)).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    let leader = nodes.iter().position(|node| node.cluster.leads()).unwrap();
+    nodes.remove(leader).kill().await;
+    until("another leader", || nodes.iter().any(|node| node.cluster.leads())).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    cut.set(&[]);
+    until("it takes part again", || state_at(&nodes[0]) == Some(MemberState::Active)).await;
+    until("it has a lease", || lost.cluster.lease().valid()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_cut_off_before_its_first_lease_and_removed_joins_again() {
+    let cut = Cut::default();
+    let mut places =
+        Vec::from_iter((0..4).map(|n| Place::new(&format!("n{n}"), "default", n, &cut)));
+    let nodes = start_impatient(&mut places, 0).await;
+    let seeds = Vec::from_iter(nodes.iter().map(|node| node.address.clone()));
+    let late = places[3].start(listen(), &seeds, 0).await;
+    let id = late.cluster.node_id();
+    until("it is registered", || late.cluster.state().members.contains_key(&id)).await;
+    cut.set(&[&late.address]);
+    assert_eq!(late.cluster.lease().until(), None);
+    until_removed(id, &nodes).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    cut.set(&[]);
+    until("it has a lease", || late.cluster.lease().valid()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_drained_nodes_successor_is_not_ready_before_the_cluster_can_lose_its_only_voter() {
+    let mut places = three();
+    let mut nodes = start_all(&mut places).await;
+    until_ready(&nodes).await;
+    let drained = nodes.remove(0);
+    let id = drained.cluster.node_id();
+    let left = nodes[0].cluster.change_member(id, MemberState::Active, MemberState::Leaving);
+    assert_eq!(left.await.unwrap(), Answer::Done);
+    until_removed(id, &nodes).await;
+    drained.kill().await;
+    let away = nodes.iter().position(|node| !node.cluster.leads()).unwrap();
+    nodes.remove(away).kill().await;
+    let voter = nodes.remove(0);
+    until("one is down", || voter.cluster.lease().live().len() == 1).await;
+
+    let mut place = Place::new("n0", "default", 77, &Cut::default());
+    let successor = place.start(listen(), std::slice::from_ref(&voter.address), 0).await;
+    let cluster = &successor.cluster;
+    until("it may be ready", || cluster.lease().valid() && !cluster.lacks_voters()).await;
+    voter.kill().await;
+    until("the quorum is gone", || !cluster.lease().valid()).await;
+    let back = places[1 + away].start(listen(), std::slice::from_ref(&successor.address), 0).await;
+    until("both have leases", || back.cluster.lease().valid() && cluster.lease().valid()).await;
 }

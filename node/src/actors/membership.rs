@@ -120,7 +120,8 @@ fn without_lease(cluster: &Cluster, state: &ClusterState) -> String {
             "; it was drained, so this is normal for some seconds before its removal"
         }
         false if state.cluster_id.is_some() => {
-            "; if most voters are gone for good, see `granary cluster recover`"
+            "; if the other nodes have new addresses, restart it with them in --cluster.seeds; if \
+             most voters are gone for good, see `granary cluster recover`"
         }
         false => "",
     };

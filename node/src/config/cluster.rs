@@ -120,8 +120,8 @@ pub(super) const CLUSTER: Section = Section {
             default: Unset,
             example: "3",
             help: "Bootstrap the cluster once this many nodes have joined.",
-            more: "Has no effect once the cluster exists. It must be more than half of the seeds, \
-                so that they cannot form two clusters.",
+            more: "It must be more than half of the seeds, so that they cannot form two clusters. \
+                A cluster that began as a single node serves only once it has had this many.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.cluster.bootstrap_expect, |text| {

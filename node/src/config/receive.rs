@@ -238,8 +238,9 @@ pub(super) const RECEIVE: Section = Section {
             }),
             example: "2",
             help: "Number of copies of each sample.",
-            more: "Applies only when the hashring is created; after that, the hashring keeps its \
-                own value. With 2, an acknowledged write has been fsynced on two nodes.",
+            more: "With 2, an acknowledged write has been fsynced on two nodes. An existing \
+                hashring keeps more copies once all its nodes ask for more. To keep fewer, use \
+                `granary ring set`.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.receive.replication_factor, |text| {

@@ -99,6 +99,28 @@ impl ClusterRouting {
         self.cluster.state()
     }
 
+    fn awaits_copies(&self, state: &ClusterState, tenant: &TenantName) -> bool {
+        state.ring_of(tenant).is_some_and(|ring| self.cluster.awaits_copies(state, ring))
+    }
+
+    /// Waits until a hashring that has grown keeps the copies that its nodes ask for.
+    async fn await_copies(
+        &self,
+        tenant: &TenantName,
+        deadline: Instant,
+    ) -> Result<Arc<ClusterState>, Unavailable> {
+        let mut states = self.cluster.watch();
+        let raised = states.wait_for(|state| !self.awaits_copies(state, tenant));
+        match timeout_at(deadline, raised).await {
+            Ok(Ok(state)) => Ok(state.clone()),
+            Ok(Err(_)) | Err(_) => Err(Unavailable::NotReady(format!(
+                "hashring {:?} has grown, and keeps the copies of --receive.replication-factor as \
+                 soon as its new nodes have joined",
+                self.cluster.state().ring_name_of(tenant)
+            ))),
+        }
+    }
+
     fn lacks_nodes(&self, state: &ClusterState, tenant: &TenantName) -> bool {
         let Some(ring) = state.ring_of(tenant) else { return false };
         if state.placement(&ring.name, tenant.as_str()).is_none() {
@@ -121,6 +143,9 @@ impl Routing for ClusterRouting {
             return Err(Unavailable::NoLease);
         }
         let mut state = self.cluster.state();
+        if self.awaits_copies(&state, tenant) {
+            state = self.await_copies(tenant, deadline).await?;
+        }
         if state.is_deleting(tenant.as_str()) {
             return Err(Unavailable::NotReady(Code::TenantDeleted.tag(format_args!(
                 "the tenant {tenant} is being deleted; `granary tenant ls` shows what is left"

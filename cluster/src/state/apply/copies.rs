@@ -37,6 +37,16 @@ impl ClusterState {
         Ok(())
     }
 
+    pub(in crate::state) fn raise_copies(
+        &mut self,
+        index: u64,
+        name: &str,
+        time_ms: i64,
+    ) -> Outcome {
+        let due = self.hashrings.get(name).and_then(|ring| self.due_copies(ring));
+        due.map_or(Ok(()), |copies| self.set_copies(index, name, copies, time_ms))
+    }
+
     /// Whether a ring has neither nodes nor tenants, and lost no samples.
     pub(crate) fn is_abandoned(&self, ring: &Hashring) -> bool {
         ring.nodes.is_empty() && ring.loss.is_none() && !self.has_tenants(ring)
@@ -69,6 +79,7 @@ impl ClusterState {
         self.accepted.remove(name);
         self.zonings.remove(name);
         self.moves.forget_ring(name);
+        self.flags.forget_ring(name);
         self.placements.forget_ring(name);
         for other in self.hashrings.values_mut() {
             for last_ms in last_ms.iter().cycle().take(other.read_copies() as usize) {

@@ -169,6 +169,7 @@ impl ClusterState {
         }
         self.members.remove(&node);
         self.placements.forget_node(node);
+        self.flags.forget_node(node);
         self.settings.of_nodes.remove(&node);
         self.settings.bucket_users.remove(&node);
         self.fix_tenant_label();

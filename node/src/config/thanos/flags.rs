@@ -51,7 +51,7 @@ pub(super) const SAME: &[(&str, &str)] = &[
     ),
     (
         "receive.replication-factor",
-        "with 2, a write waits for both copies. Applies only when a hashring is created",
+        "with 2, a write waits for both copies. It never lowers the copies of an existing hashring",
     ),
     (
         "receive.tenant-certificate-field",

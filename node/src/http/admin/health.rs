@@ -98,6 +98,11 @@ impl ClusterView {
                 ring.name
             ));
         }
+        if self.state.members.len() == 2 && self.voters.len() == 3 {
+            let text = "a removed node still has the third vote, so the quorum needs both other \
+                        nodes: start it, or add a third node";
+            return Some(text.to_owned());
+        }
         let text = "one node votes alone, and its loss would need `granary cluster recover`: add a \
                     third node";
         (nodes > 1 && self.voters.len() == 1)

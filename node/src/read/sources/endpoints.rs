@@ -3,12 +3,14 @@
 //!
 //! [`file`] parses the configured *entries*, [`discovery`] resolves each entry to its *stores* (one
 //! per address), and [`store`] watches each store. [`matching`] decides which stores a read needs,
-//! [`reading`] calls them, and [`unpacking`] checks their responses.
+//! [`reading`] calls them, and [`unpacking`] checks their responses. [`lacking`] finds the
+//! entries that only other nodes have.
 
 mod announced;
 mod calls;
 mod discovery;
 pub(crate) mod file;
+mod lacking;
 mod matching;
 mod reading;
 mod requests;
@@ -23,6 +25,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use cluster::state::Endpoint;
 use cluster::{Cluster, Dial, WallClock};
 use parking_lot::RwLock;
 use proto::TenantName;
@@ -64,10 +67,11 @@ impl Surroundings {
 pub(crate) struct Endpoints {
     around: Arc<Surroundings>,
     entries: RwLock<Vec<FoundStores>>,
+    lacking: RwLock<BTreeMap<Endpoint, Arc<Store>>>,
 }
 
 impl Endpoints {
-    /// Spawns a task that follows configuration changes and saves the announcements.
+    /// Spawns tasks that follow the configuration and the cluster, and save the announcements.
     pub(crate) async fn start(
         config: &Config,
         env: &Env,
@@ -86,7 +90,9 @@ impl Endpoints {
             cluster: cluster.clone(),
         });
         let entries = RwLock::default();
-        let endpoints = Arc::new(Endpoints { around, entries });
+        let endpoints = Arc::new(Endpoints { around, entries, lacking: RwLock::default() });
+        tasks.spawn(endpoints.clone().keep_comparing(file.clone()));
+        tasks.spawn(endpoints.clone().keep_reporting(file.clone()));
         if !file.is_given() {
             return endpoints;
         }
@@ -126,7 +132,7 @@ impl Endpoints {
 
     fn memory(&self) -> Memory {
         let mut memory = Memory::new();
-        for store in self.stores() {
+        for store in self.entries.read().iter().flat_map(FoundStores::stores) {
             let known = store.remembered().map(|it| (store.address.clone(), it));
             memory.entry(store.entry.spec.address.clone()).or_default().extend(known);
         }
@@ -134,7 +140,9 @@ impl Endpoints {
     }
 
     pub(crate) fn stores(&self) -> Vec<Arc<Store>> {
-        self.entries.read().iter().flat_map(FoundStores::stores).collect()
+        let mut stores = Vec::from_iter(self.entries.read().iter().flat_map(FoundStores::stores));
+        stores.extend(self.lacking.read().values().cloned());
+        stores
     }
 
     /// The stores that may have downsampled data of a tenant. They may have raw data too.

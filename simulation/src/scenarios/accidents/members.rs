@@ -61,10 +61,15 @@ fn a_node_that_joins_does_not_make_queries_need_the_bucket() {
 
 /// Runs a node once as the Debian package does, before it gets the flags of its cluster.
 fn run_alone(node: &mut Node) {
+    run_alone_with(node, |_| {});
+}
+
+fn run_alone_with(node: &mut Node, meanwhile: impl FnOnce(&Node)) {
     let flags = std::mem::take(&mut node.flags);
     let bucket = node.bucket.take();
     node.start();
     node.wait_ready();
+    meanwhile(node);
     node.stop();
     node.flags = flags;
     node.bucket = bucket;
@@ -72,7 +77,11 @@ fn run_alone(node: &mut Node) {
 
 #[track_caller]
 fn assert_stray(node: &Node) {
-    let cause = "alone in its cluster";
+    assert_refuses(node, "alone in its cluster");
+}
+
+#[track_caller]
+fn assert_refuses(node: &Node, cause: &str) {
     node.wait_unready(cause);
     pause(30_000);
     assert!(node.is_ready().is_err());
@@ -86,11 +95,9 @@ fn assert_stray(node: &Node) {
 fn nodes_that_have_each_run_alone_refuse_to_serve_until_the_others_join_one() {
     simulate(|| {
         let mut nodes = cluster::<3>(&[]);
-        nodes.iter_mut().for_each(run_alone);
-        nodes[0].start();
-        nodes[0].wait_ready();
-        write_aged(&nodes[0], 0);
-        nodes[1..].iter_mut().for_each(Node::start);
+        run_alone_with(&mut nodes[0], |node| _ = write_aged(node, 0));
+        nodes[1..].iter_mut().for_each(run_alone);
+        nodes.iter_mut().for_each(Node::start);
         nodes.iter().for_each(assert_stray);
 
         nodes[1..].iter_mut().for_each(Node::kill);
@@ -105,11 +112,9 @@ fn an_empty_node_joins_no_stray_and_waits_until_one_cluster_is_left() {
     simulate(|| {
         let mut nodes = cluster::<3>(&[]);
         let [first, second, empty] = &mut nodes;
-        run_alone(first);
+        run_alone_with(first, |node| _ = write_aged(node, 0));
         run_alone(second);
         first.start();
-        first.wait_ready();
-        write_aged(first, 0);
         second.start();
         empty.start();
         empty.wait_unready("do not belong to one cluster");
@@ -132,7 +137,7 @@ fn clones_of_a_node_that_has_run_alone_do_not_serve() {
 }
 
 #[test]
-fn a_stray_that_starts_while_its_seeds_are_down_serves_only_while_they_are() {
+fn a_stray_does_not_serve_while_its_seeds_are_down() {
     simulate(|| {
         let mut nodes = started(cluster::<3>(&[]));
         let mut fourth = nodes[0].joiner("default-3", &[]);
@@ -140,12 +145,52 @@ fn a_stray_that_starts_while_its_seeds_are_down_serves_only_while_they_are() {
         run_alone(&mut fourth);
         nodes.iter_mut().for_each(Node::kill);
         fourth.start();
-        fourth.wait_ready();
-        nodes.iter_mut().for_each(Node::start);
         assert_stray(&fourth);
+        nodes.iter_mut().for_each(Node::start);
+        fourth.wait_unready("belongs to another one");
         wait_ready(&nodes);
         nodes.iter_mut().for_each(Node::kill);
-        fourth.wait_ready();
+        assert_refuses(&fourth, "belongs to another one");
+    });
+}
+
+/// It has no bucket, so only a second copy can save a sample.
+#[test]
+fn a_single_node_that_has_grown_to_three_loses_its_disk_and_no_later_sample() {
+    simulate(|| {
+        let mut nodes = without_bucket(cluster::<3>(&[]));
+        run_alone_with(&mut nodes[0], |node| write_at(node, TENANT, "before", now_ms()));
+        nodes[0].start();
+        assert_refuses(&nodes[0], "1 of the 3 nodes of --cluster.bootstrap-expect");
+        nodes[1..].iter_mut().for_each(Node::start);
+        // The first write is acknowledged at the earliest moment, as a sender's backlog would be.
+        for _ in 0..5 {
+            write_aged(&nodes[0], 0);
+            pause(300);
+        }
+        wait_ready(&nodes);
+        nodes[0].restart_on_new_disk();
+        // The samples from before it grew are gone, so the response cannot be complete.
+        let path = "/api/v1/query?query=sum(count_over_time(m%5B1d%5D))&partial_response=true";
+        let sums = wait_for("a response", || tests::query::answer(nodes[1].get(path))).series();
+        assert_eq!(sums[0].points[0].1, (5 * SERIES).to_string());
+    });
+}
+
+#[test]
+fn a_node_that_lacks_the_endpoint_of_the_others_counts_it_as_down() {
+    simulate(|| {
+        let mut nodes = cluster::<3>(&[]);
+        let store = format!("a={}:1", nodes[0].host.name);
+        nodes[..2].iter().for_each(|node| node.host.add_endpoint(store.clone()));
+        nodes.iter_mut().for_each(Node::start);
+        write_aged(&nodes[2], 0);
+        wait_for("the node to name the flag", || match count(&nodes[2], r#"tenant_id="a""#) {
+            Err(why) if why.contains("give all nodes the same --endpoint") => Ok(()),
+            other => Err(format!("{other:?}")),
+        });
+        let others = wait_for("a complete response", || count(&nodes[2], r#"tenant_id!="a""#));
+        assert_eq!(others, SERIES);
     });
 }
 

@@ -48,6 +48,22 @@ pub(super) struct EndpointEntry {
     pub tls: Option<Arc<ClientConfig>>,
 }
 
+impl EndpointEntry {
+    /// An entry without any settings for connections.
+    pub(super) fn bare(address: &str, owner: Owner) -> EndpointEntry {
+        let address = address.to_owned();
+        let spec = Spec {
+            address,
+            owner,
+            is_group: false,
+            server_name: None,
+            authorization: None,
+            tls: None,
+        };
+        EndpointEntry { spec, tls: None }
+    }
+}
+
 pub(crate) struct EndpointsFile {
     flags: Vec<String>,
     inline: String,
