@@ -1,4 +1,4 @@
-# docker build -f deploy/Dockerfile -t granary:0.7.0 .
+# docker build -f deploy/Dockerfile -t granary:0.8.0 .
 ARG RUST=rust:1.100-bookworm
 # A base needs glibc 2.36 or later and libgcc_s.so.1. It needs no shell.
 ARG BASE=debian:bookworm-slim

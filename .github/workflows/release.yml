@@ -1,4 +1,4 @@
-# Publishes a tag such as v0.7.0. A manual run only builds. docs/dev/releasing.md has the steps.
+# Publishes a tag such as v0.8.0. A manual run only builds. docs/dev/releasing.md has the steps.
 name: Release
 
 on:

@@ -207,7 +207,7 @@ spec:
               granary/hashring: "default"
       containers:
         - name: granary
-          image: "granary:0.7.0"
+          image: "granary:0.8.0"
           imagePullPolicy: IfNotPresent
           args: ["node"]
           env:

@@ -170,7 +170,7 @@ and do not call it query.` (quote $hashring)) -}}
 {{- else if not (kindIs "string" $set.image.tag) -}}
   {{- include "granary.checkIsText" (list $set.image.tag "image.tag") -}}
 {{- else if and (hasPrefix "sha256:" $set.image.tag) (not (hasSuffix "@sha256" $set.image.repository)) -}}
-  {{- include "granary.fail" (list "image.tag is a digest. Put a tag before it, such as 0.7.0@%s." $set.image.tag) -}}
+  {{- include "granary.fail" (list "image.tag is a digest. Put a tag before it, such as 0.8.0@%s." $set.image.tag) -}}
 {{- end -}}
 {{- with (($set.resources).limits).memory -}}
   {{- $request := ($set.resources.requests).memory | default . -}}
