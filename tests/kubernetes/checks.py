@@ -70,7 +70,7 @@ KIND = [
     Check("a prefix, an Ingress, Grafana's objects and the notes", changes.add_ons, LONG),
     Check("the plain manifest updates that of the last release", manifest.update, LONG),
     Check("pods join by dns+, dnssrv+ and dnssrvnoa+", changes.discovery, NIGHTLY),
-    Check("a release of an earlier chart upgrades unchanged", released.upgrade, LONG),
+    Check("a release of an earlier chart upgrades", released.upgrade, LONG),
 ]
 
 PRODUCTION = [
@@ -98,7 +98,7 @@ PRODUCTION = [
 ]
 
 RULES = [
-    Check("one value loads the guide's PrometheusRule", rule_objects.install, NIGHTLY),
+    Check("the values load the guide's PrometheusRule", rule_objects.install, NIGHTLY),
     Check("the objects of kube-prometheus run unchanged", rule_objects.kube_prometheus, NIGHTLY),
     Check("an alert on absence waits for its new input", rule_objects.new_input, NIGHTLY),
     Check("an invalid object keeps its rules, and says why", rule_objects.refusals, NIGHTLY),

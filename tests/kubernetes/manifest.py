@@ -13,8 +13,8 @@ from release import Release
 RELEASE = "a5d9c77"
 IMAGE_BEFORE = "granary:before"
 MANIFEST = "deploy/kubernetes/granary.yaml"
-# The guide says to look at these. The test's machine is small.
-SMALL = "s/cpu: 500m/cpu: 50m/; s/memory: 4Gi/memory: 512Mi/"
+# The guide says to look at these. The test has one small machine.
+SMALL = "s/cpu: 500m/cpu: 50m/; s/memory: 4Gi/memory: 512Mi/; s/minDomains: 3/minDomains: 1/"
 SEGMENTS = "s/args: .*/args: [node, --tsdb.wal-segment-size=4MiB]/"
 
 

@@ -1,4 +1,4 @@
-"""Checks that a release of the chart of 0.3 upgrades with its values unchanged."""
+"""Checks that a release of the chart of 0.3 upgrades once its values choose a spread."""
 
 import json
 
@@ -6,7 +6,7 @@ from load import under_load
 from manifest import add_bucket
 from plane import cluster
 from plane.api import Object
-from plane.system import FOLDER, shell, wait
+from plane.system import FOLDER, attempt, shell, wait
 from release import CHART, Release
 
 RELEASE = "0f7d066"
@@ -27,10 +27,15 @@ def upgrade(example: Release) -> None:
     (FOLDER / RELEASE).mkdir()
     shell(f"git archive {RELEASE} {CHART} | tar -x -C {FOLDER / RELEASE}")
     old_chart = str(FOLDER / RELEASE / CHART)
-    shell(release.helm().replace(CHART, old_chart), json.dumps(release.values))
+    old_values = str(FOLDER / RELEASE / "values.yaml")
+    shell(f"sed /^minDomains:/d {release.values_file} >{old_values}")
+    install = release.helm().replace(CHART, old_chart).replace(release.values_file, old_values)
+    shell(install, json.dumps(release.values))
     release.settle()
     # These values lack the keys that the chart has gained since.
-    shell(f"helm upgrade granary {CHART} -n released --reuse-values --dry-run=server")
+    reuse = f"helm upgrade granary {CHART} -n released --reuse-values --dry-run=server"
+    assert "minDomains is not set" in attempt(reuse).stderr
+    shell(f"{reuse} --set minDomains=0")
     uids = set(release.uids().values())
     with under_load(release):
         notes = release.upgrade({})

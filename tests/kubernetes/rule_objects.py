@@ -24,6 +24,7 @@ IDLE_MINUTES = 2
 REQUESTS_A_MINUTE_MAX = 10
 VALUES = {
     "bucket": {"none": True},
+    "minDomains": 0,
     "tenants": ["cluster", "team-a"],
     "resources": {"requests": {"cpu": "50m", "memory": "128Mi"}, "limits": {"memory": "1Gi"}},
     "persistence": {"size": "2Gi"},

@@ -16,6 +16,8 @@ from plane.system import REPOSITORY
 
 CHART = REPOSITORY / "deploy/helm/granary"
 BASE = "bucket.existingSecret=bucket,credentials.offline=true"
+# As a file, so that the values of a test can override it.
+CHOICES = REPOSITORY / "tests/kubernetes/one-machine.yaml"
 NONE = "bucket.existingSecret=,bucket.none=true"
 RULE = "issuers[0].rules[0]"
 ISSUER = (
@@ -104,6 +106,17 @@ WRONG = {
     "podMonitor.enabled=true": "Install the Prometheus Operator first",
     "alerts.enabled=true": "or set alerts.enabled=false",
     "ingress.enabled=true": "Set it to a host name",
+    "ingress.enabled=true,ingress.host=a.test": "set ingress.withoutTls=true",
+    "ingress.enabled=true,ingress.host=a.test,ingress.withoutTls=null": "Set ingress.tlsSecret",
+    "ingress.enabled=true,ingress.host=a.test,ingress.tlsSecret=s,ingress.withoutTls=true": (
+        "Set only one of"
+    ),
+    "minDomains=null": "Set minDomains=3",
+    "minDomains=null,zones.required=true": "Set minDomains=3",
+    "minDomains=null,hashrings.default.minDomains=3,hashrings.x.replicas=3": "in hashring x could",
+    "rules.objects.enabled=true": 'set it to {"*": TENANT}',
+    "rules.objects.enabled=true,rules.objects.namespaces=null": "names no tenant",
+    "rules.objects.enabled=true,rules.objects.namespaces.test=": "names no tenant",
     "web.routePrefix=granary": "Use a path",
     "image.repository=registry:5000/granary:1": "Move the part after the colon to image.tag",
     "extraArgs={--hashring=x}": "use the value hashrings",
@@ -171,8 +184,8 @@ def template(settings, values="", chart=CHART, flags=()):
         *flags,
         f"--set={BASE}",
         f"--set={settings}",
-        "-f",
-        "-",
+        f"--values={CHOICES}",
+        "--values=-",
     ]
     return subprocess.run(command, input=values, capture_output=True, text=True, check=False)
 
@@ -335,8 +348,8 @@ class Platforms(unittest.TestCase):
         self.assertEqual(claim.get("kind"), "PersistentVolumeClaim")
 
     def test_the_ingress_routes_every_write_path(self) -> None:
-        ingress = render("ingress: {enabled: true, host: granary.example.org}")["Ingress", ""]
-        [rule] = ingress["spec"]["rules"]
+        objects = render("ingress: {enabled: true, host: granary.example.org, withoutTls: true}")
+        [rule] = objects["Ingress", ""]["spec"]["rules"]
         found = {
             entry["path"]: entry["backend"]["service"]["port"]["name"]
             for entry in rule["http"]["paths"]
@@ -358,13 +371,24 @@ class Spread(unittest.TestCase):
                 found[name] = [rules.get(key, {}).get("minDomains") for key in (MACHINE, ZONE)]
         return found
 
-    def test_by_default_one_machine_is_enough_and_the_notes_warn(self) -> None:
+    def test_the_defaults_choose_no_spread(self) -> None:
+        command = ["helm", "template", CHART, f"--set={BASE}"]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        self.assertIn("minDomains is not set", done.stderr)
+
+    def test_zones_or_a_single_copy_need_no_choice_of_machines(self) -> None:
+        in_zones = "{minDomains: null, zones: {required: true, minDomains: 3}}"
+        self.assertEqual(self.domains(in_zones), {"": [None, 3]})
+        single = "{minDomains: null, replicationFactor: 1}"
+        self.assertEqual(self.domains(single), {"": [None, None]})
+
+    def test_with_0_one_machine_is_enough_and_the_notes_warn(self) -> None:
         self.assertEqual(self.domains("zones: {required: true}"), {"": [None, None]})
         notes = notes_of("zones: {required: true}")
         self.assertIn("Set minDomains=3", notes)
         self.assertIn("Set zones.minDomains", notes)
 
-    def test_by_default_no_rule_can_keep_a_pod_from_its_volume(self) -> None:
+    def test_with_0_no_rule_can_keep_a_pod_from_its_volume(self) -> None:
         own = {"weight": 1, "podAffinityTerm": {"topologyKey": "rack"}}
         values = {"query": {"replicas": 1}, "affinity": {"podAntiAffinity": {PREFERRED: [own]}}}
         objects = render(json.dumps(values))
@@ -507,7 +531,7 @@ class Rules(unittest.TestCase):
         self.assertEqual(args_of(objects, "-query"), expected)
         self.assertEqual(args_of(objects, "-hard"), [*expected, "--log.level=debug"])
 
-    def test_one_value_turns_on_the_objects(self):
+    def test_the_objects_are_read_only_if_they_are_enabled(self):
         def roles(objects):
             return [item["rules"] for key, item in objects.items() if key[0] == "ClusterRole"]
 

@@ -24,7 +24,8 @@ podMonitor:
 alerts:
   enabled: true
 
-# Small enough for one machine.
+# Small enough for one machine, which then has all copies.
+minDomains: 0
 resources:
   requests: {cpu: 50m, memory: 128Mi}
   limits: {memory: 1Gi}

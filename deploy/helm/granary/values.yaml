@@ -96,8 +96,8 @@ rules:
     enabled: false
     # A label selector as for kubectl, such as release=kube-prometheus-stack. Empty selects all.
     selector: ""
-    # The tenant that each namespace feeds. Other namespaces are ignored. While no entry has a
-    # tenant, each namespace feeds the tenant with its name.
+    # Required with `enabled`: the tenant whose samples the rules of each namespace read. Other
+    # namespaces are ignored. {"*": cluster} gives all objects to one tenant.
     namespaces: {}
     #   monitoring: cluster
     #   "team-*": "{namespace}"
@@ -153,8 +153,10 @@ ingress:
   enabled: false
   host: ""
   className: ""
-  # The name of the Secret with the TLS certificate. Without it, tokens are sent in plain text.
+  # Set exactly one of these two. The name of the Secret with the TLS certificate:
   tlsSecret: ""
+  # Create the Ingress without a certificate, because a load balancer terminates TLS.
+  withoutTls: false
   annotations:
     # ingress-nginx and F5's NGINX controller limit request bodies to 1 MiB by default. They reject
     # larger batches with 413, and Prometheus drops them. Raise any such limit of another controller.
@@ -237,11 +239,10 @@ persistence:
   enabled: true
   size: 50Gi
   storageClass: ""
-# The minimum number of machines for a hashring. While there are fewer, each machine runs at most
-# one of its pods, and the others stay pending. Set it to 3 in production. With 0, all copies of a
-# sample may share one machine, for example before an autoscaler has added more. Any other value
-# also requires an even spread across all machines, whenever a pod starts.
-minDomains: 0
+# Required: the minimum number of machines for a hashring. Use 3 in production. While there are
+# fewer, each machine runs at most one of its pods, and the others stay pending. It also requires an
+# even spread across all machines, whenever a pod starts. Use 0 to let all copies share a machine.
+minDomains: null
 # On a scale-down, a pod has this long to upload its samples.
 terminationGracePeriodSeconds: 900
 # Additional flags for `granary node`, such as --log.level=debug. See docs/flags.md.

@@ -46,6 +46,10 @@ extraVolumeMounts, and add --rule-file=TENANT=GLOB to extraArgs.` $bytes) -}}
     {{- include "granary.fail" (list `rules.objects.namespaces.%s must be the name of one tenant. Put it in quotes, such as "{namespace}" or "7".` $namespace) -}}
   {{- end -}}
 {{- end -}}
+{{- if and .enabled (not (.namespaces | default dict | values | compact)) -}}
+  {{- include "granary.fail" (list `rules.objects.namespaces names no tenant, and rules see only the samples of their own tenant. If one tenant has all samples
+of the cluster, set it to {"*": TENANT}. If each namespace writes to the tenant with its name, set it to {"*": "{namespace}"}.`) -}}
+{{- end -}}
 {{- end -}}
 
 {{- define "granary.checkRuleFile" -}}

@@ -17,6 +17,8 @@
 {{- include "granary.checkRules" . -}}
 {{- include "granary.checkAlertmanagers" . -}}
 {{- include "granary.checkAddOns" . -}}
+{{- include "granary.checkIngress" .Values.ingress -}}
+{{- include "granary.checkCopiesApart" . -}}
 {{- end -}}
 
 {{/* Takes a list: a format, and its arguments as texts. */}}
@@ -308,7 +310,27 @@ With helm template, add --api-versions=%s.` $kind $key $api) -}}
     {{- include "granary.fail" (list "web.%s is %s. Use a path such as /granary." $key (quote $prefix)) -}}
   {{- end -}}
 {{- end -}}
-{{- if and .Values.ingress.enabled (not (regexMatch `^(\*\.)?[a-z0-9.-]+$` .Values.ingress.host)) -}}
-  {{- include "granary.fail" (list "ingress.host is %s. Set it to a host name such as granary.example.org." (quote .Values.ingress.host)) -}}
+{{- end -}}
+
+{{- define "granary.checkIngress" -}}
+{{- if not .enabled -}}
+{{- else if not (regexMatch `^(\*\.)?[a-z0-9.-]+$` .host) -}}
+  {{- include "granary.fail" (list "ingress.host is %s. Set it to a host name such as granary.example.org." (quote .host)) -}}
+{{- else if and .tlsSecret .withoutTls -}}
+  {{- include "granary.fail" (list "Set only one of ingress.tlsSecret and ingress.withoutTls.") -}}
+{{- else if not (or .tlsSecret .withoutTls) -}}
+  {{- include "granary.fail" (list `The Ingress has no certificate, so tokens and passwords would be sent in plain text. Set ingress.tlsSecret to the name of
+a TLS Secret. If a load balancer terminates TLS, set ingress.withoutTls=true.`) -}}
+{{- end -}}
+{{- end -}}
+
+{{/* No default fits all: a required spread leaves pods pending, and a preferred one can lose samples. */}}
+{{- define "granary.checkCopiesApart" -}}
+{{- range include "granary.sets" . | fromJson -}}
+  {{- $needsMachines := and .hashring (gt (int .replicationFactor) 1) (lt (int $.Values.zones.minDomains) 2) -}}
+  {{- if and $needsMachines (kindIs "invalid" .minDomains) -}}
+    {{- include "granary.fail" (list `minDomains is not set, so all copies of a sample in hashring %s could share one machine and be lost with it.
+Set minDomains=3 to keep pods pending until there are three machines. To let them share one, as in a trial, set minDomains=0.` .hashring) -}}
+  {{- end -}}
 {{- end -}}
 {{- end -}}
