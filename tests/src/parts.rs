@@ -24,6 +24,12 @@ pub fn granary() -> PathBuf {
     binary.expect("granary is not built: run the tests with `cargo test --workspace`")
 }
 
+/// The program of the last release, which the CI scripts build; `None`, with a message, without it.
+pub fn released_granary() -> Option<PathBuf> {
+    let named = std::env::var_os("RELEASED_GRANARY").map(|path| repository().join(path));
+    found_or_skipped("the last release in RELEASED_GRANARY", named.filter(|path| path.is_file()))
+}
+
 /// The root folder of this repository.
 pub fn repository() -> PathBuf {
     let tests = Path::new(env!("CARGO_MANIFEST_DIR"));

@@ -1,8 +1,10 @@
-//! The two promises: what was written against a release keeps working, and what a release stored
+//! The two promises: what follows the manual of a release keeps working, and what a release stored
 //! opens whole. `tests/released/README.md` describes the records.
 
 mod commands;
 mod metrics;
+mod pairs;
+mod rolling;
 mod routes;
 mod stored;
 

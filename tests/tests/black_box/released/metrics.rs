@@ -36,7 +36,7 @@ fn start_cluster() -> Cluster {
 }
 
 /// A metric with labels appears with its first event. So this causes a rejection, an upload, a
-/// write and a query before it reads the page.
+/// write and queries before it reads the page.
 fn scrape_after_work(node: &Node) -> Result<String, String> {
     for age_ms in [1000 * HOUR_MS, 4 * HOUR_MS, 0] {
         let series = [(write::labels(&[("__name__", "up")]), vec![(now_ms() - age_ms, 1.0)])];
@@ -44,6 +44,8 @@ fn scrape_after_work(node: &Node) -> Result<String, String> {
     }
     let form = [("query", "sum_over_time(up[1h:1s])".to_owned())];
     query::ask(node.at.http, "/api/v1/query", &form, &[(write::TENANT_HEADER, "a")])?;
+    let range = "/api/v1/query_range?query=up&start=0&end=60&step=60&tenant=a";
+    http::get(node.at.http, range)?;
     Ok(http::get(node.at.http, "/metrics")?.body)
 }
 

@@ -76,8 +76,8 @@ fn assert_quiet_log(upgraded: &UpgradedNode) {
 }
 
 fn blocks_in_bucket(upgraded: &UpgradedNode) -> usize {
-    let entries = std::fs::read_dir(upgraded.folder.path().join("bucket")).expect("a bucket");
-    entries.flatten().filter(|entry| entry.path().join("meta.json").exists()).count()
+    let blocks = tests::bucket::blocks(&upgraded.folder.path().join("bucket"));
+    blocks.iter().filter(|block| TENANTS.contains(&block.label("tenant_id").as_str())).count()
 }
 
 #[test]
