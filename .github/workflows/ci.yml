@@ -31,7 +31,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          # Some checks read the files of earlier releases.
+          # Some checks read the files of earlier releases, and the tests build the last one.
           fetch-depth: 0
           persist-credentials: false
       - uses: actions/setup-node@v7
@@ -51,4 +51,5 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           key: ${{ strategy.job-index }}
+          cache-directories: ~/.cache/granary/released
       - run: .ci/run ${{ matrix.parts }}

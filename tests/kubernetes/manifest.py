@@ -26,7 +26,7 @@ def update(example: Release) -> None:
         git show {RELEASE}:deploy/kubernetes/make-secret | bash | kubectl create -n plain -f -"""
     )
     add_bucket(release)
-    before = os.path.realpath(os.environ.get("GRANARY_BEFORE", release.program))
+    before = os.path.realpath(os.environ.get("RELEASED_GRANARY", release.program))
     cluster.run("build", f"{IMAGE_BEFORE} {before}")
     old = shell(f"git show {RELEASE}:{MANIFEST}").replace("granary:0.1.0", IMAGE_BEFORE)
     apply(release, old)

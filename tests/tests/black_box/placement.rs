@@ -288,9 +288,9 @@ fn a_small_tenant_has_two_blocks_per_window() {
 }
 
 #[test]
-#[ignore = "needs the program of the last release in GRANARY_BEFORE"]
+#[ignore = "needs the program of the last release in RELEASED_GRANARY"]
 fn a_rolling_update_refuses_no_write_and_then_places_the_tenants() {
-    let before = std::env::var_os("GRANARY_BEFORE").expect("GRANARY_BEFORE is set");
+    let before = std::env::var_os("RELEASED_GRANARY").expect("RELEASED_GRANARY is set");
     let (mut cluster, _) = make(6, 0, &[]);
     for node in &mut cluster.nodes {
         node.program = Some(before.clone().into());

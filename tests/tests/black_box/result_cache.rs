@@ -121,9 +121,9 @@ fn a_graph_follows_a_backlog_an_import_and_a_deletion_for_each_user() {
 }
 
 #[test]
-#[ignore = "needs the program of the last release in GRANARY_BEFORE"]
+#[ignore = "needs the program of the last release in RELEASED_GRANARY"]
 fn a_graph_stays_right_through_a_rolling_update() {
-    let before = std::env::var_os("GRANARY_BEFORE").expect("GRANARY_BEFORE is set");
+    let before = std::env::var_os("RELEASED_GRANARY").expect("RELEASED_GRANARY is set");
     let mut cluster = plan().make();
     for node in &mut cluster.nodes {
         node.program = Some(before.clone().into());
