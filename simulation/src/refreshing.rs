@@ -7,8 +7,11 @@ use crate::Violation;
 /// Sums of pieces may differ in their last digits.
 const ERROR_MAX: f64 = 1e-9;
 
-/// Compares two responses.
+/// Compares two responses. Both must be successes, or two failures would pass as equal.
 pub fn judge(cached: &Value, fresh: &Value) -> Result<(), Violation> {
+    if let Some(failed) = [cached, fresh].into_iter().find(|it| it["status"] != "success") {
+        return Err(Violation::new("I58", format!("fails with {failed}")));
+    }
     let [mut own, mut other] = [cached, fresh].map(points);
     loop {
         match [own.next(), other.next()] {
@@ -52,4 +55,28 @@ fn points(response: &Value) -> impl Iterator<Item = ((&Value, &Value), f64)> {
 
 fn are_close(a: f64, b: f64) -> bool {
     a.to_bits() == b.to_bits() || (a - b).abs() <= ERROR_MAX * b.abs()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_two_equal_successes_pass() {
+        let one = json!({"status": "success", "data": {"result": [{"values": [[5, "1"]]}]}});
+        let empty = json!({"status": "success", "data": {"result": []}});
+        let error = json!({"status": "error", "error": "a node is down"});
+        for (cached, fresh, passes) in [
+            (&one, &one, true),
+            (&empty, &empty, true),
+            (&empty, &one, false),
+            (&error, &error, false),
+            (&empty, &error, false),
+            (&Value::Null, &Value::Null, false),
+        ] {
+            assert_eq!(judge(cached, fresh).is_ok(), passes, "{cached} {fresh}");
+        }
+    }
 }

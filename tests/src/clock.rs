@@ -14,21 +14,13 @@ pub fn now_ms() -> i64 {
 }
 
 /// Calls `look` until it returns a value. Panics after `limit` with `what` and the last error.
-pub fn wait_for<T>(what: &str, limit: Duration, look: impl FnMut() -> Result<T, String>) -> T {
-    try_wait_for(limit, look)
-        .unwrap_or_else(|last| panic!("waited {limit:?} for {what}; last answer: {last}"))
-}
-
-/// Calls `look` until it returns a value. Returns its last error after `limit`.
-pub(crate) fn try_wait_for<T>(
-    limit: Duration,
-    mut look: impl FnMut() -> Result<T, String>,
-) -> Result<T, String> {
+pub fn wait_for<T>(what: &str, limit: Duration, mut look: impl FnMut() -> Result<T, String>) -> T {
     let started = Instant::now();
     loop {
         match look() {
+            Ok(value) => return value,
             Err(_) if started.elapsed() < limit => std::thread::sleep(LOOK_EVERY),
-            outcome => return outcome,
+            Err(last) => panic!("waited {limit:?} for {what}; last answer: {last}"),
         }
     }
 }

@@ -1,23 +1,17 @@
 //! A node that has just become ready may still lack its peers, its first listing of the bucket and
 //! its first retention pass. Until it has them, writes can get 503 and queries can get warnings.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
-use crate::clock::try_wait_for;
+use crate::clock::wait_for;
+use crate::node::READY_LIMIT;
 use crate::{Node, http};
 
-/// Longest wait. A bucket that a test has suspended never responds, so the test then goes on.
-const SETTLE_LIMIT: Duration = Duration::from_secs(20);
-
-/// Waits until these running nodes have settled and see each other.
+/// Waits until these running nodes have settled and see each other. Panics if they never do.
 pub(crate) fn wait(nodes: &[Node]) {
-    let settled =
-        try_wait_for(SETTLE_LIMIT, || check(&Vec::from_iter(nodes.iter().filter_map(status_of))));
-    if let Err(why) = settled {
-        println!("the test goes on, although {why}");
-    }
+    wait_for("the nodes to settle", READY_LIMIT, || {
+        check(&Vec::from_iter(nodes.iter().filter_map(status_of)))
+    });
 }
 
 /// Whether the nodes with these statuses have settled. An error says what one of them lacks.
