@@ -51,12 +51,16 @@ impl SharedLabels {
 
     /// Adds a label that overrides attributes.
     pub(crate) fn push(&mut self, name: &str, value: &[u8]) -> Result<(), Defect> {
+        self.push_as(Rank::Override, name, value)
+    }
+
+    pub(crate) fn push_as(&mut self, rank: Rank, name: &str, value: &[u8]) -> Result<(), Defect> {
         check_length(self.text.len() + value.len())?;
         let start = self.text.len();
         self.text.extend_from_slice(name.as_bytes());
         let middle = self.text.len();
         put_text(&mut self.text, value);
-        self.end_label(start, middle, Rank::Override);
+        self.end_label(start, middle, rank);
         Ok(())
     }
 

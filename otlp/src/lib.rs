@@ -1,5 +1,6 @@
 //! OTLP, the protocol of OpenTelemetry: [`decode`] turns an export request into the series that
-//! Prometheus 3.14 makes of it, and hands them to a [`Sink`]. This crate does no I/O.
+//! Prometheus 3.14 makes of it, and hands them to a [`Sink`]. Unlike Prometheus, it also derives
+//! `instance` from a sender's host, pod and process. This crate does no I/O.
 //!
 //! The reader borrows from the body and builds no tree of messages (docs/dev/adr/0024). JSON is
 //! first rewritten to protobuf, so both encodings have one reader. Buffers for one point have fixed
@@ -11,6 +12,7 @@ mod deltas;
 mod exemplars;
 mod gzip;
 mod histograms;
+mod instance;
 mod json;
 mod labels;
 mod messages;

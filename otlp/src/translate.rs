@@ -7,6 +7,7 @@ use proto::{MetricType, Times};
 
 use crate::defect::{Defect, Stop, shown};
 use crate::deltas::mix;
+use crate::instance::Origin;
 use crate::labels::{Rank, SharedLabels};
 use crate::messages::{Attribute, Metric, Resource, Scope, repeated};
 use crate::series::{Output, PointWriter};
@@ -234,8 +235,10 @@ impl Context {
         self.promoted.clear();
         self.target.clear();
         let mut identifying = [None; IDENTIFYING.len()];
+        let mut origin = Origin::default();
         for attribute in resource.attributes() {
             let attribute = attribute?;
+            origin.offer(attribute);
             if let Some(at) = IDENTIFYING.iter().position(|key| *key == attribute.key) {
                 identifying[at].get_or_insert(attribute.value);
             }
@@ -245,24 +248,36 @@ impl Context {
         }
         let [namespace, name, instance] = identifying;
         self.target.push(TEMPORALITY_LABEL, b"")?;
-        self.push_target("instance", None, instance)?;
-        self.push_target("job", namespace, name)
-    }
-
-    fn push_target(
-        &mut self,
-        label: &str,
-        namespace: Option<&[u8]>,
-        value: Option<&[u8]>,
-    ) -> Result<(), Defect> {
-        let Some(value) = value else { return Ok(()) };
+        self.set_instance(instance, &origin, settings)?;
+        let Some(name) = name else { return Ok(()) };
         self.text.clear();
         if let Some(namespace) = namespace {
             put_value(&mut self.text, namespace)?;
             self.text.push(b'/');
         }
-        put_value(&mut self.text, value)?;
-        if self.text.is_empty() { Ok(()) } else { self.target.push(label, &self.text) }
+        put_value(&mut self.text, name)?;
+        if self.text.is_empty() { Ok(()) } else { self.target.push("job", &self.text) }
+    }
+
+    fn set_instance(
+        &mut self,
+        id: Option<&[u8]>,
+        origin: &Origin<'_>,
+        settings: &Settings,
+    ) -> Result<(), Defect> {
+        self.text.clear();
+        put_value(&mut self.text, id.unwrap_or_default())?;
+        let mut rank = Rank::Override;
+        if self.text.is_empty() {
+            origin.put_instance(&mut self.text, &settings.promotion)?;
+            // Points that differ only in their own `instance` must stay apart.
+            rank = Rank::Fallback;
+        }
+        if self.text.is_empty() {
+            Ok(())
+        } else {
+            self.target.push_as(rank, "instance", &self.text)
+        }
     }
 
     fn set_scope(&mut self, scope: Scope<'_>, settings: &Settings) -> Result<(), Defect> {

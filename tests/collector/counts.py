@@ -42,8 +42,8 @@ def stored(name: str) -> int:
 
 
 def stored_from_host(collector: str, names: str, files: Files) -> int:
-    operator = "=" if collector == REMOTE_WRITE else "!="
-    host = f'host_name!="", host_name{operator}"{files.remote_write_host()}"'
+    named = f'host_name="{files.remote_write_host()}"'
+    host = named if collector == REMOTE_WRITE else 'host_name="", instance!=""'
     # `count_over_time` would drop the names, and some series differ in nothing else.
     return sum(len(series["values"]) for series in query(f'{{__name__=~"{names}", {host}}}{RANGE}'))
 

@@ -22,8 +22,6 @@ Config = dict[str, Any]
 class Files:
     otlp: Config
     remote_write: Config
-    # For `--receive.otlp-config-file`.
-    node: Config
 
     def remote_write_host(self) -> str:
         (exporter,) = self.remote_write["exporters"].values()
@@ -47,11 +45,10 @@ def collector_file(name: str, page: pathlib.Path) -> Config:
 
 
 def read(pages: pathlib.Path) -> Files:
-    otlp_page = pages / "write-from-opentelemetry.md"
-    otlp = collector_file(OTLP, otlp_page)
+    otlp = collector_file(OTLP, pages / "write-from-opentelemetry.md")
     # A request stands in for a large scrape, which has no limit on its size.
     http = {"endpoint": address(GATEWAY), "max_request_body_size": 64 << 20}
     otlp["receivers"]["otlp"] = {"protocols": {"http": http}}
     otlp["service"]["pipelines"]["metrics"]["receivers"].append("otlp")
     remote_write = collector_file(REMOTE_WRITE, pages / "write-from-agents.md")
-    return Files(otlp, remote_write, node=first_file_with("otlp", otlp_page))
+    return Files(otlp, remote_write)

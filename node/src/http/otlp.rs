@@ -16,7 +16,7 @@ use crate::tenants::otlp_file::OtlpFile;
 use crate::write::outcome::{WriteOutcome, rejection_text};
 use crate::write::recent_deltas::RecentDeltas;
 use crate::write::request::{short_name_of, shown};
-use crate::write::resources::{Fingerprint, RecentResources, unused_name};
+use crate::write::resources::{Fingerprint, RecentResources};
 use crate::write::{Ingester, RequestBuilder, WriteError};
 
 /// Mounts the paths.
@@ -77,23 +77,14 @@ async fn write(
             recent: ingester.router.recent_deltas(),
             resources: ingester.router.recent_resources(),
             merged: None,
-            unnamed: None,
             behind_gateways: None,
             is_body_charged: is_zstd,
             totals_ms: Vec::new(),
             left_out: None,
         };
         let decoded = otlp::decode(plain.as_deref().unwrap_or(body), format, &settings, &mut sink);
-        let unnamed = sink.unnamed.map(|key| {
-            let text = format!(
-                "no label tells this sender from others, whose samples would be mixed with its own: \
-                 add the attribute {key} to promote_resource_attributes"
-            );
-            ("unnamed_resource", text)
-        });
-        let shared = sink.merged.map(|(_, text)| ("resources", text));
-        if let Some((reason, text)) = shared.or(unnamed) {
-            sink.builder.count_merged(reason, &text);
+        if let Some((_, text)) = sink.merged {
+            sink.builder.count_merged("resources", &text);
             merged.get_or_init(|| text);
         }
         translated.set((decoded.map_err(write_error)?, sink.left_out));
@@ -184,8 +175,6 @@ struct BuilderSink<'b, 'a> {
     resources: &'b RecentResources,
     /// The digest of a resource that shares its series, and the warning.
     merged: Option<(u64, String)>,
-    /// An attribute that names a host, and that no label has.
-    unnamed: Option<String>,
     /// The digest of the last resource that only gateways have made different.
     behind_gateways: Option<u64>,
     /// Whether the body was charged while it was decompressed.
@@ -297,12 +286,7 @@ impl Sink for BuilderSink<'_, '_> {
             self.behind_gateways = Some(digest);
             self.merged.take_if(|(of, _)| *of == digest);
         }
-        let key = key.filter(|_| self.behind_gateways != Some(digest));
-        let Some(key) = key else {
-            self.unnamed =
-                self.unnamed.take().or_else(|| unused_name(series, resource.iter()).map(shown));
-            return;
-        };
+        let Some(key) = key.filter(|_| self.behind_gateways != Some(digest)) else { return };
         self.merged.get_or_insert_with(|| {
             let text = format!(
                 "resources that differ in the attribute {} share {}, so their samples are mixed \

@@ -1,14 +1,13 @@
 //! Notices OTLP resources that write to the same series.
 //!
-//! Only `service.*` and the promoted attributes become labels. Two hosts that differ in nothing
-//! else share their series, and every rate over those is wrong. A node notices that if it receives
-//! requests of both.
+//! Resources share their series if they differ in no attribute that becomes a label, or a part of
+//! `instance`. Every rate over those series is wrong. A node notices that if it receives requests
+//! of both.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use proto::remote_write::raw_labels;
 use proto::{KeyedMap, SeriesId};
 use tokio::time::Instant;
 
@@ -138,22 +137,6 @@ impl Other {
             own.map(|(key, _)| key).filter(|key| !self.has_same_start || *key == b"process.pid");
         keys.min_by_key(|key| rank_of(key))
     }
-}
-
-/// The attribute that names the host of a resource, if its series have no label that does. Other
-/// hosts would share those series, and might send to another node.
-pub(crate) fn unused_name<'a>(
-    series: &[u8],
-    attributes: impl Iterator<Item = Attribute<'a>>,
-) -> Option<&'a [u8]> {
-    let keys = attributes.take(ATTRIBUTES_MAX).map(|(key, _)| key);
-    let key = keys.filter(|key| NAMING.contains(key)).min_by_key(|key| rank_of(key))?;
-    let mut names = raw_labels(series).map_while(Result::ok).map(|(name, _)| name);
-    let is_named = names.any(|name| {
-        let dotted = Vec::from_iter(name.iter().map(|it| if *it == b'_' { b'.' } else { *it }));
-        name == b"instance" || NAMING.contains(&&dotted[..])
-    });
-    (!is_named).then_some(key)
 }
 
 fn rank_of(key: &[u8]) -> usize {

@@ -206,9 +206,62 @@ fn target_info_spans_the_accepted_points_of_its_resource() {
 fn target_info_needs_a_target_and_something_to_say() {
     let keeping = Settings { keep_identifying_resource_attributes: true, ..Settings::default() };
     assert_eq!(service(&SERVICE[..3], &[5], &keeping).len(), 1);
-    assert_eq!(service(&SERVICE[3..], &[5], &keeping), [r#"m{job="own", zone="own"} 0 @5"#]);
+    assert_eq!(service(&SERVICE[3..4], &[5], &keeping), [r#"m{job="own", zone="own"} 0 @5"#]);
     let info = r#"target_info{instance="1", service_instance_id="1", zone="north"} 1 @5"#;
     assert_eq!(service(&SERVICE[2..4], &[5], &keeping)[1], info);
+}
+
+/// `resource` has words such as `host.name=h`.
+fn instance_of(resource: &str, promoted: &[&str]) -> String {
+    let pairs = Vec::from_iter(resource.split(' ').filter_map(|pair| pair.split_once('=')));
+    let promotion = Promotion::Only(promoted.iter().map(|key| (*key).to_owned()).collect());
+    let found = service(&pairs, &[5], &Settings { promotion, ..Settings::default() });
+    let mut instances = found.iter().map(|series| {
+        let mut labels = series.split(['{', ' ']);
+        labels.find_map(|label| label.strip_prefix("instance=\"")?.split('"').next())
+    });
+    let instance = instances.next().unwrap();
+    assert!(instances.all(|of_info| of_info == instance), "target_info cannot join: {found:?}");
+    instance.unwrap_or_default().to_owned()
+}
+
+#[test]
+fn without_an_instance_id_the_place_of_a_sender_is_its_instance() {
+    let pod = "process.pid=1 k8s.container.name=app container.id=f0 host.name=node k8s.pod.uid=u \
+               k8s.pod.name=p k8s.namespace.name=shop k8s.cluster.name=eu";
+    for (resource, promoted, expected) in [
+        ("host.name=h os.type=linux", &[][..], "h"),
+        ("host.name=h service.instance.id=i", &[], "i"),
+        ("host.name=h service.instance.id=", &[], "h"),
+        ("host.name= k8s.node.name=n", &[], "n"),
+        ("process.pid=7 host.name=h", &[], "h/7"),
+        ("host.name=localhost host.id=a1", &[], "localhost/a1"),
+        ("host.name=h container.name=db", &[], "h/db"),
+        ("host.name=h deployment.environment=prod", &[], "prod/h"),
+        ("host.name=h faas.instance=f", &[], "f"),
+        ("container.id=f0", &[], "f0"),
+        ("host.name=h instance=mine", &[], "mine"),
+        ("host.name=h instance=mine", &["instance"], "mine"),
+        ("zone=north", &[], ""),
+        (pod, &[], "eu/shop/p/app/1"),
+        (pod, &["k8s.namespace.name", "host.name"], "eu/p/app/1"),
+        (pod, &["k8s.pod.name"], "app/1"),
+        ("host.name=h host.id=a1", &["host.name"], ""),
+        ("host.name=h process.pid=7", &["host.name"], "7"),
+    ] {
+        assert_eq!(instance_of(resource, promoted), expected, "{resource} {promoted:?}");
+    }
+}
+
+#[test]
+fn a_derived_instance_yields_to_that_of_the_point() {
+    let own = json!({"attributes": attributes(&[("instance", "own")])});
+    let message = json!({
+        "scopeMetrics": [{"metrics": [metric("gauge", 0, &[point(5, own), point(5, json!({}))])]}],
+        "resource": {"attributes": attributes(&[("host.name", "h")])},
+    });
+    let found = of_resource(message, &Settings::default()).samples;
+    assert_eq!(found[..2], [r#"m{instance="own"} 0 @5"#, r#"m{instance="h"} 0 @5"#]);
 }
 
 #[test]

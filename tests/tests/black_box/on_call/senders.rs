@@ -36,26 +36,23 @@ fn each_protocol_accepts_zstd_within_the_limit_on_size() {
 }
 
 #[test]
-fn hosts_that_share_their_series_are_told_which_attribute_to_promote() {
+fn senders_that_share_their_series_are_told_which_attribute_to_promote() {
     let keep = "--receive.relabel-config=[{source_labels: [__name__], regex: m7.*, action: keep}]";
     let cluster = start_nodes(1, "write: {}", &[keep]);
     let node = &cluster.nodes[0];
     let series = (0..200).map(|n| write::labels(&[("__name__", &format!("m{n}"))]));
     let mut samples = Samples::now(&Vec::from_iter(series));
-    let responses = [("x", 3), ("y", 2), ("x", 1)].map(|(host, ago)| {
+    let responses = [("x", 3), ("y", 2), ("x", 1)].map(|(shard, ago)| {
         samples.series.reverse();
         let samples = Samples { time_ms: samples.time_ms - ago * 1_000, ..samples.clone() };
         let body =
-            samples.otlp(&json!([attribute("os.type", "linux"), attribute("host.name", host)]));
+            samples.otlp(&json!([attribute("os.type", "linux"), attribute("my.shard", shard)]));
         post(node, "a", "/v1/metrics", &[JSON], &body).body
     });
-    assert!(
-        responses[0].contains("would be mixed") && responses[2].contains("are mixed"),
-        "{responses:?}"
-    );
+    assert!(responses[2].contains("are mixed"), "{responses:?}");
     for text in [&responses[2], &get(node, "a", USAGE).to_string()] {
         assert!(
-            text.contains("host.name") && text.contains("promote_resource_attributes"),
+            text.contains("my.shard") && text.contains("promote_resource_attributes"),
             "{text}"
         );
     }

@@ -105,14 +105,53 @@ fn equal_deltas_of_two_senders_are_added() {
     let now = now_ms();
     let points = [point(now - 1000, now, 1)];
     let sum = json!({"aggregationTemporality": DELTA, "isMonotonic": true, "dataPoints": points});
-    for pod in ["a", "b", "a"] {
+    for shard in ["a", "b", "a"] {
         let body = json!({"resourceMetrics": [{
-            "resource": {"attributes": [{"key": "k8s.pod.name", "value": {"stringValue": pod}}]},
+            "resource": {"attributes": [{"key": "my.shard", "value": {"stringValue": shard}}]},
             "scopeMetrics": [{"metrics": [{"name": "orders", "sum": sum}]}],
         }]});
         assert_eq!(export(node, JSON, body.to_string().as_bytes()).status, 200);
     }
     assert_eq!(value_at(node, "increase(orders_total[1m])", now), "2");
+}
+
+#[test]
+fn hosts_pods_and_processes_of_one_service_stay_apart_on_any_node() {
+    let cluster = ClusterPlan::of(3).start();
+    let end_ms = now_ms() / 60_000 * 60_000;
+    for key in ["host.name", "k8s.pod.name", "container.id", "process.pid"] {
+        for (node, sender) in cluster.nodes.iter().zip(1..) {
+            let attributes = [("service.name", key.to_owned()), (key, sender.to_string())]
+                .map(|(key, text)| json!({"key": key, "value": {"stringValue": text}}));
+            // Each counts 10 a second from its own value. Its deltas end on the minute.
+            let times = (0..=5).map(|step| (step, end_ms - (5 - step) * 60_000));
+            let totals =
+                times.clone().map(|(step, ms)| point(0, ms + sender, sender * 9000 + step * 600));
+            let deltas = times.skip(1).map(|(_, ms)| point(ms - 60_000, ms, sender));
+            let metrics =
+                [("sent", CUMULATIVE, Vec::from_iter(totals)), ("orders", DELTA, deltas.collect())];
+            let metrics = metrics.map(|(name, temporality, points)| {
+                json!({"name": name, "sum": {
+                    "aggregationTemporality": temporality, "isMonotonic": true, "dataPoints": points,
+                }})
+            });
+            let body = json!({"resourceMetrics": [{
+                "resource": {"attributes": attributes}, "scopeMetrics": [{"metrics": metrics}],
+            }]});
+            let response = export(node, JSON, body.to_string().as_bytes());
+            assert_eq!((response.status, response.body.as_str()), (200, "{}"), "{key}");
+        }
+        for (expression, expected) in [
+            (format!("round(sum(rate(sent_total{{job='{key}'}}[5m])))"), "30"),
+            (format!("sum(increase(orders_total{{job='{key}'}}[5m]))"), "30"),
+        ] {
+            assert_eq!(
+                value_at(&cluster.nodes[0], &expression, end_ms + 1000),
+                expected,
+                "{expression}"
+            );
+        }
+    }
 }
 
 fn put_fixed(out: &mut Vec<u8>, number: u8, value: u64) {
