@@ -46,6 +46,9 @@ pub struct Backup {
     pub rule_groups: Vec<(GroupKey, StoredGroup)>,
     /// The names of the rule groups that come from files.
     pub file_groups: BTreeSet<GroupKey>,
+    /// Their rules, which tell an import what the cluster records. A restore ignores them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub file_rules: Vec<(GroupKey, StoredGroup)>,
     /// Checksums of the bucket retentions that the nodes have reported.
     pub retentions: BTreeSet<u64>,
     /// The terms of HA pairs.
@@ -139,7 +142,8 @@ impl ClusterState {
             series_deletions: self.series_deletions().cloned().collect(),
             cutoffs: self.cutoffs.backup(),
             rule_groups: of_api.into_iter().map(|(key, group)| (key, group.clone())).collect(),
-            file_groups: of_files.into_iter().map(|(key, _)| key).collect(),
+            file_groups: of_files.iter().map(|(key, _)| key.clone()).collect(),
+            file_rules: of_files.into_iter().map(|(key, group)| (key, group.clone())).collect(),
             retentions: self.settings.of_nodes.values().map(|node| node.bucket_retention).collect(),
             pairs: self.pairs.backup(),
         }

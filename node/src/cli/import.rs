@@ -108,7 +108,7 @@ pub(super) fn command() -> Command {
         Arg::new("keep-rule-results")
             .long("keep-rule-results")
             .action(ArgAction::SetTrue)
-            .help("Also import results of times for which the same rules are loaded in --node"),
+            .help("Also import results of times for which the cluster evaluates the same rules"),
         Arg::new("dry-run")
             .long("dry-run")
             .action(ArgAction::SetTrue)
@@ -157,7 +157,8 @@ pub(super) fn command() -> Command {
              uploads only what is missing from the bucket.",
         )
         .mut_arg("node", |node| {
-            node.default_value(None::<&str>).help("Node to check the bucket and retention against")
+            node.default_value(None::<&str>)
+                .help("Node to check the bucket, retention and rules against")
         })
         .mut_arg("output", |output| output.hide(true))
         .after_long_help(example(
@@ -218,7 +219,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
             importer.switch_to(tenant).await?;
             importer.set_sieve(match &replaced {
                 Some((_, sieve)) => sieve.clone(),
-                None => sieving::plain(arguments, &bucket, tenant, rules.as_ref()).await,
+                None => sieving::plain(arguments, &bucket, tenant, rules.as_ref()).await?,
             });
             import(&mut importer, source, arguments, now_ms()).await?;
             has_samples |= importer.sifted().times_ms.is_some();

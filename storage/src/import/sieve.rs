@@ -19,6 +19,8 @@ pub struct Sieve {
     pub only: Vec<Tombstone>,
     /// What they cover is left out.
     pub except: Vec<Tombstone>,
+    /// The import stops at a block with anything that they cover. Their `deletion` is the error.
+    pub refused: Vec<Tombstone>,
     /// What they cover is imported, and counted as hidden.
     pub deleted: Vec<Tombstone>,
 }
@@ -89,6 +91,11 @@ impl Importer<'_> {
         if needs_copy && !self.sieve.only.iter().any(|it| is_near(&it)) {
             return Ok(None);
         }
+        for refused in self.sieve.refused.iter().filter(is_near) {
+            if block.index.has_deleted(refused, &of_all).await? {
+                return Err(StorageError::Invalid(refused.deletion.clone()));
+            }
+        }
         for except in self.sieve.except.iter().filter(is_near) {
             if block.index.has_deleted(except, &of_all).await? {
                 self.sifted.excepted.insert(except.deletion.clone());
@@ -157,7 +164,7 @@ mod tests {
             (vec![of("env", "a", 5, 9)], vec![], vec![(i64::MIN, 4), (10, i64::MAX)]),
             (vec![of("env", "b", 5, 9)], vec![], vec![(i64::MIN, i64::MAX)]),
         ] {
-            let sieve = Sieve { only, except, deleted: Vec::new() };
+            let sieve = Sieve { only, except, ..Sieve::default() };
             assert_eq!(sieve.left_out(shown(&external, &own)).ranges(), expected);
         }
     }

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 
 use clap::ArgMatches;
-use cluster::state::Effect;
+use cluster::state::{Backup, Effect};
 use proto::labels::METRIC_NAME;
 use proto::tombstones::Tombstone;
 use proto::{Matcher, TenantName};
 use serde::Deserialize;
+use storage::StorageError;
 use storage::bucket::Marker;
 use storage::import::{Sieve, Sifted};
 use storage::objstore::Bucket;
@@ -18,12 +19,15 @@ use crate::cli::admin::Question;
 use crate::cli::correction::{Scope, saved_state};
 use crate::cli::times::{seconds, time_ms};
 use crate::cli::{CliError, notation};
+use crate::tenants::stored_group::unpack;
 
 const NAMES_MAX: usize = 10;
 /// Results are looked for this long before their group was created, in such steps.
 const EARLIER_MS: i64 = 24 * HOUR_MS;
 const STEP_MS: i64 = 10_000;
 const PAUSE_MS_MAX: i64 = 5 * 60_000;
+const REMEDY: &str = "Add --node to leave out the results that the cluster has too, or \
+    --keep-rule-results to import them anyway";
 
 /// A rule that is loaded in the cluster.
 #[derive(Deserialize)]
@@ -98,17 +102,70 @@ pub(super) fn find_earlier(arguments: &ArgMatches, tenant: &TenantName, rules: &
     }
 }
 
+/// The results that the rules in a backup may have. Only a node knows which ones they do have.
+///
+/// # Errors
+/// The backup names a group of the tenant, but not its rules.
+fn doubled_in(saved: &Backup, tenant: &TenantName) -> Result<Vec<Tombstone>, String> {
+    let mut unknown = saved.file_groups.clone();
+    let mut doubled = Vec::new();
+    let groups = saved.rule_groups.iter().chain(&saved.file_rules);
+    for (key, stored) in groups.filter(|(key, _)| key.tenant == tenant.as_str()) {
+        unknown.remove(key);
+        let group = unpack(&stored.packed)?;
+        let from_ms = stored.created_ms - group.query_offset_ms;
+        for rule in &group.rules {
+            let is_alert = rule.alerting.is_some();
+            let earlier_ms = Vec::from_iter((!is_alert).then_some((from_ms - EARLIER_MS, from_ms)));
+            let recorded = Recorded { name: rule.name.clone(), is_alert, from_ms, earlier_ms };
+            doubled.extend(recorded.tombstones());
+        }
+    }
+    for tombstone in &mut doubled {
+        tombstone.deletion = format!(
+            "the source has results of the rule {}, which tenant {tenant} evaluates too, so they \
+             could count twice. {REMEDY}",
+            tombstone.deletion
+        );
+    }
+    match unknown.iter().find(|key| key.tenant == tenant.as_str()) {
+        Some(key) => Err(format!("the cluster's backup lacks the rules of the group {}", key.name)),
+        None => Ok(doubled),
+    }
+}
+
+/// What an import without `--node` refuses, by the backups of all clusters in the bucket.
+async fn doubled(bucket: &Bucket, tenant: &TenantName) -> Result<Vec<Tombstone>, String> {
+    let clusters = Marker::all_clusters(bucket.store().as_ref()).await;
+    let mut doubled = Vec::new();
+    for cluster in clusters.map_err(|error| error.to_string())? {
+        let saved = saved_state(bucket, &cluster).await.map_err(|error| error.to_string())?;
+        doubled.extend(doubled_in(&saved, tenant)?);
+    }
+    Ok(doubled)
+}
+
 /// The sieve of a plain import.
 pub(super) async fn plain(
     arguments: &ArgMatches,
     bucket: &Bucket,
     tenant: &TenantName,
     rules: Option<&ClusterRules>,
-) -> Sieve {
+) -> Result<Sieve, StorageError> {
     let mut sieve = Sieve::default();
-    if !arguments.get_flag("keep-rule-results") {
-        let recorded = rules.into_iter().flat_map(|rules| &rules.recorded).flatten();
-        sieve.except = recorded.flat_map(Recorded::tombstones).collect();
+    match rules {
+        _ if arguments.get_flag("keep-rule-results") => {}
+        Some(rules) => {
+            sieve.except = rules.recorded.iter().flatten().flat_map(Recorded::tombstones).collect();
+        }
+        None => {
+            sieve.refused = doubled(bucket, tenant).await.map_err(|why| {
+                StorageError::Invalid(format!(
+                    "the rules of tenant {tenant} are unknown, so imported results could count \
+                     twice: {why}. {REMEDY}"
+                ))
+            })?;
+        }
     }
     // The backup of a lost cluster may have deletions that no longer apply.
     let clusters = match rules.and_then(|rules| rules.cluster.clone()) {
@@ -124,7 +181,7 @@ pub(super) async fn plain(
         let cutoffs = saved.cutoffs.get(tenant.as_str()).into_iter().flatten();
         sieve.deleted.extend(cutoffs.flat_map(|cutoffs| cutoffs.tombstones()));
     }
-    sieve
+    Ok(sieve)
 }
 
 /// The warnings about a plain import. Fails if a deletion hides all of it.
@@ -204,7 +261,19 @@ pub(super) fn replacing<'a>(
 
 #[cfg(test)]
 mod tests {
+    use cluster::state::GroupKey;
+
     use super::*;
+
+    #[test]
+    fn a_group_without_its_rules_fails_only_the_imports_of_its_tenant() {
+        let key = GroupKey { tenant: "a".into(), namespace: "rules.yml".into(), name: "g".into() };
+        let mut saved = Backup::default();
+        saved.file_groups.insert(key);
+        let [own, other] = ["a", "b"].map(|it| doubled_in(&saved, &TenantName::new(it).unwrap()));
+        assert!(own.unwrap_err().contains("lacks the rules of the group g"));
+        assert!(other.unwrap().is_empty());
+    }
 
     #[test]
     fn results_that_are_minutes_apart_cover_the_time_between_them() {

@@ -1,5 +1,7 @@
 //! `--replace` of `granary rules backfill` and `granary import`.
 
+use tests::http;
+
 use super::*;
 
 const HOUR_MS: i64 = 3_600_000;
@@ -228,4 +230,46 @@ fn an_import_leaves_out_what_a_loaded_rule_has_recorded() {
     let printed = run(&cluster, &["import", "--tenant=a", &file.display().to_string()]).unwrap();
     assert!(printed.contains("were left out of r;"), "{printed}");
     assert!(printed.contains("with 5 samples"), "{printed}");
+}
+
+#[test]
+fn without_a_node_an_import_refuses_what_the_cluster_records() {
+    let cluster =
+        start("groups: [{name: g, interval: 1s, rules: [{record: r, expr: 'vector(1)'}]}]");
+    let group = "{name: h, rules: [{alert: Down, expr: up == 0}]}";
+    let request = http::Request {
+        method: "POST",
+        path: "/config/v1/rules/n",
+        headers: &[("THANOS-TENANT", "a")],
+        body: group.as_bytes(),
+        framing: http::Framing::Length,
+    };
+    assert!(http::send(cluster.nodes[0].at.http, &request).unwrap().is_success());
+    let file = cluster.folder().join("old.txt");
+    let import = |series: &str, time_ms: i64, flags: &[&str]| {
+        fs::write(&file, format!("{series} 7 {}\n# EOF\n", seconds(time_ms))).unwrap();
+        crate::import::import(cluster.folder(), &file, flags)
+    };
+    wait_for("a backup with both groups", LIMIT, || {
+        match import("ALERTS{alertname=\"Down\"}", now_ms(), &["--tenant=a", "--dry-run"]) {
+            Err(error) if error.contains("the rule Down") => Ok(()),
+            Ok(text) | Err(text) => Err(text),
+        }
+    });
+    // A backfill may have recorded the hours before the group was created.
+    let recent_ms = now_ms() - HOUR_MS;
+    for time_ms in [recent_ms, now_ms()] {
+        let error = import("r", time_ms, &["--tenant=a"]).unwrap_err();
+        assert!(error.contains("the rule r,") && error.contains("Add --node"), "{error}");
+    }
+    assert!(tests::bucket::blocks(&cluster.bucket()).is_empty());
+    for (series, time_ms, flags) in [
+        ("m", recent_ms, &["--tenant=a"][..]),
+        ("r", days_ago(3), &["--tenant=a"]),
+        ("r", recent_ms, &["--tenant=b"]),
+        ("r", recent_ms, &["--tenant=a", "--keep-rule-results"]),
+    ] {
+        let printed = import(series, time_ms, flags).unwrap();
+        assert!(printed.contains("imported 1 block"), "{series} {flags:?}: {printed}");
+    }
 }
