@@ -86,7 +86,7 @@ fn minio_runs_a_cluster_with_the_policy_of_the_manual_and_needs_all_of_it() {
     let yaml = yaml_with(&minio, &policy, "cluster");
     let plan = ClusterPlan::of(3).objstore(&yaml).flag("--tsdb.min-block-duration=10s");
     let plan = plan.flag("--receive.accept-age=1h").flag("--tsdb.retention=10s");
-    let cluster = plan.flag("--sync-block-duration=1s").start();
+    let cluster = plan.flag("--sync-block-duration=1s").flag("--web.enable-admin-api").start();
     let node = &cluster.nodes[0];
     let start_ms = (now_ms() / 10_000 - 30) * 10_000;
     let written = windows_of("green", 20, start_ms, 10_000, 1);

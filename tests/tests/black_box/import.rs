@@ -97,6 +97,7 @@ fn imported_history_is_answered_merged_and_deleted() {
     let cluster = ClusterPlan::of(1)
         .flag("--sync-block-duration=500ms")
         .flag("--retention.resolution-raw=1y")
+        .flag("--web.enable-admin-api")
         .start();
     let node = &cluster.nodes[0];
     let folder = cluster.folder();

@@ -355,7 +355,7 @@ fn without_a_bucket_a_report_has_all_disks_or_warns() {
 
 #[test]
 fn reads_survive_a_restart_but_not_their_tenant_or_damage() {
-    let mut cluster = ClusterPlan::of(1).make();
+    let mut cluster = ClusterPlan::of(1).flag("--web.enable-admin-api").make();
     let rules = cluster.folder().join("rules.yml");
     std::fs::write(&rules, "groups: [{name: g, rules: [{alert: Low, expr: constant < 0}]}]")
         .unwrap();

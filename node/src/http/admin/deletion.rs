@@ -13,6 +13,7 @@ use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 use crate::blocks::permit::{DeleteTenant, Obstacle, Refusal};
 use crate::http::guard::caller_of;
+use crate::http::query_api::deletion::AnonymousDeletion;
 
 /// Longest wait for a fresh list of the bucket. A node that has just started gets one in a moment.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(5);
@@ -46,6 +47,12 @@ pub async fn delete(
         Err(error) => return failed(400, &error.to_string()),
     };
     let caller = caller_of(&request);
+    let allows_anyone = request.app_data::<AnonymousDeletion>().is_some_and(|flag| flag.0);
+    if caller.name.is_empty() && !allows_anyone {
+        let text = "deleting a tenant needs a user with the permission admin (--http.config), or \
+                    --web.enable-admin-api";
+        return failed(403, text);
+    }
     if !caller.may_name(&tenant) {
         let text = format!("user {} may not delete {tenant}: it is not their tenant", caller.name);
         return failed(403, &text);

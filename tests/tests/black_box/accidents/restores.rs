@@ -80,7 +80,8 @@ fn stop_all(cluster: &mut Cluster) {
 
 #[test]
 fn one_command_rebuilds_a_cluster_from_its_bucket_and_says_what_is_missing() {
-    let mut cluster = plan(3).ring("big", 2).flag("--compact=off").start();
+    let plan = plan(3).ring("big", 2).flag("--compact=off");
+    let mut cluster = plan.flag("--web.enable-admin-api").start();
     let lost = cluster_id(&cluster.nodes[0]);
     cluster.route("pinned", "default");
     cluster.route("large", "big");
@@ -126,7 +127,7 @@ fn one_command_rebuilds_a_cluster_from_its_bucket_and_says_what_is_missing() {
 
 #[test]
 fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept() {
-    let cluster = plan(1).start();
+    let cluster = plan(1).flag("--web.enable-admin-api").start();
     let node = &cluster.nodes[0];
     write_now(node, "gone", "m");
     wait_blocks(&cluster.bucket(), 1);
@@ -153,7 +154,7 @@ fn blocks_of_a_deleted_tenant_that_come_back_wait_in_the_trash_and_can_be_kept()
 
 #[test]
 fn a_cluster_that_dies_right_after_its_restore_hides_no_backup() {
-    let mut cluster = plan(1).start();
+    let mut cluster = plan(1).flag("--web.enable-admin-api").start();
     let mut lost = cluster_id(&cluster.nodes[0]);
     add_alert(&cluster.nodes[0]);
     write_now(&cluster.nodes[0], "gone", "m");

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use tests::clock::{now_ms, wait_for};
 use tests::query;
-use tests::{Cluster, Node, write};
+use tests::{Cluster, ClusterPlan, Node, http, write};
 
 use super::{History, LIMIT, plan, summary};
 
@@ -44,9 +44,24 @@ fn wait_in_bucket(cluster: &Cluster, history: &History) {
 }
 
 #[test]
+fn without_users_only_a_flag_lets_anyone_delete_a_tenant() {
+    let cluster = ClusterPlan::of(1).start();
+    let node = &cluster.nodes[0];
+    wait_written(node, "kept");
+    let output = node.ask(&["tenant", "delete", "gone", "--yes"]);
+    let text = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && text.contains("--web.enable-admin-api"), "{text}");
+    for path in ["gone/delete", "gone/%64elete", "gone/delete?dry_run=false"] {
+        let path = format!("/api/v1/granary/tenants/{path}");
+        assert_eq!(http::post_form(node.at.http, &path, "").unwrap().status, 403, "{path}");
+    }
+    assert_eq!(names(node), json!(["kept"]));
+}
+
+#[test]
 fn a_tenant_is_gone_also_from_a_node_that_was_away_and_its_name_works_again() {
     let plan = plan(3).flag("--receive.replication-factor=3").flag("--tsdb.retention=0d");
-    let mut cluster = plan.start();
+    let mut cluster = plan.flag("--web.enable-admin-api").start();
     let gone = History::new("gone", 2, 2);
     let kept = History::new("kept", 2, 2);
     for history in [&gone, &kept] {

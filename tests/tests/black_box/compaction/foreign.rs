@@ -94,7 +94,7 @@ fn blocks_of_thanos_stay_unchanged_until_they_are_handed_over() {
 #[test]
 fn a_deletion_waits_for_adopted_blocks_until_they_are_handed_over() {
     let Some(folder) = parts::data("THANOSBUCKET_DIR") else { return };
-    let mut cluster = plan(1).flag("--compact=on").make();
+    let mut cluster = plan(1).flag("--compact=on").flag("--web.enable-admin-api").make();
     let bucket = cluster.bucket();
     copy_last_day(&folder.join("bucket"), &bucket);
     let count = blocks(&bucket).len();

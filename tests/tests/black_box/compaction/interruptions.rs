@@ -11,7 +11,7 @@ use super::{DAY_MS, History, LIMIT, plan};
 fn imported(gcs: &Gcs, plan: ClusterPlan) -> Option<Cluster> {
     let yaml = super::kinds::gcs_yaml(&parts::program("openssl")?, "");
     let emulator = ("STORAGE_EMULATOR_HOST".to_owned(), gcs.address.to_string());
-    let mut cluster = plan.objstore(&yaml).make();
+    let mut cluster = plan.objstore(&yaml).flag("--web.enable-admin-api").make();
     cluster.nodes[0].variables.push(emulator.clone());
     cluster.nodes[0].start();
     cluster.wait_ready();
@@ -91,7 +91,8 @@ fn no_deletion_begins_while_the_bucket_belongs_to_another_cluster() {
     wait_for("the marker of the owner", LIMIT, || {
         owner.bucket().join("granary").read_dir().map(drop).map_err(|error| error.to_string())
     });
-    let mut other = plan(1).objstore(&tests::cluster::bucket_yaml(&owner.bucket())).make();
+    let plan = plan(1).flag("--web.enable-admin-api");
+    let mut other = plan.objstore(&tests::cluster::bucket_yaml(&owner.bucket())).make();
     let node = &mut other.nodes[0];
     node.start();
     wait_for("the refusal", LIMIT, || {

@@ -56,6 +56,7 @@ impl Store {
 
     fn start_node(&self) -> Cluster {
         let plan = plan(1).objstore(&self.yaml).flag("--objstore.part-size=5MiB");
+        let plan = plan.flag("--web.enable-admin-api");
         let mut cluster = plan.flag("--tsdb.retention=1d").make();
         cluster.nodes[0].variables.clone_from(&self.variables);
         cluster.nodes[0].start();
