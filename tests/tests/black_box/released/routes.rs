@@ -5,7 +5,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use serde_json::Value;
-use tests::clock::wait_for;
+use tests::clock::{now_ms, wait_for};
 use tests::http::{self, Framing, Request, Response};
 use tests::{Node, query, write};
 
@@ -84,6 +84,11 @@ fn every_route_answers_with_all_its_keys() {
         wait_for("a list of the bucket", LIMIT, || {
             query::instant(node.at.http, "up", Some(0))?.complete()
         });
+        // The release had active series too.
+        let labels = write::labels(&[("__name__", "up"), ("place", "all")]);
+        let written =
+            write::write(node.at.write, Some("team-a"), &[(labels, vec![(now_ms(), 1.0)])]);
+        assert!(written.expect("an answer").is_success());
         let recorded = read(&release.folder.join("routes.txt"));
         assert_none("released routes that changed", &differences(node, &recorded));
     }
