@@ -103,6 +103,11 @@ impl Budget {
         Budget { step, ..Budget::sharing(limit, 0, Arc::new(part)) }
     }
 
+    /// A part that takes nothing ahead, so the whole is used as if there were no part.
+    pub fn exact_part(self: &Arc<Budget>) -> Budget {
+        Budget { step: 0, ..self.part() }
+    }
+
     /// Takes bytes out. They are returned when the budget is dropped.
     ///
     /// # Errors

@@ -10,8 +10,10 @@ pub(crate) mod rule_queries;
 mod running;
 mod screening;
 mod switches;
+mod turns;
 mod workspace;
 
 pub(crate) use caching::ResultCache;
 pub use querier::{Querier, QueryOptions, QueryParts};
 pub use running::{QuerierError, RunningQuery};
+pub(crate) use turns::read_in_turn;

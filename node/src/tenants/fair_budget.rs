@@ -83,11 +83,31 @@ impl FairBudget {
 
     /// Takes a part at once, without a turn in the queue; `None` if the payer gets no more now.
     pub fn try_take(self: &Arc<FairBudget>, payer: &Payer, amount: u64) -> Option<Held> {
+        self.take_if(payer, amount, |state| {
+            state.may_take(self.total(), payer, amount) == Answer::Yes
+        })
+    }
+
+    /// The same, but also beyond the payer's share. That is for work which is about to end.
+    pub(crate) fn try_take_free(
+        self: &Arc<FairBudget>,
+        payer: &Payer,
+        amount: u64,
+    ) -> Option<Held> {
+        self.take_if(payer, amount, |state| state.used.saturating_add(amount) <= self.total())
+    }
+
+    fn take_if(
+        self: &Arc<FairBudget>,
+        payer: &Payer,
+        amount: u64,
+        may_take: impl FnOnce(&State) -> bool,
+    ) -> Option<Held> {
         let mut state = self.state.lock();
         if !state.payers.contains_key(payer) {
             state.payers.insert(payer.clone(), Account::default());
         }
-        let taken = state.may_take(self.total(), payer, amount) == Answer::Yes;
+        let taken = may_take(&state);
         if taken {
             state.take(payer, amount);
         }
@@ -219,14 +239,20 @@ impl Held {
         drop(Held { budget: self.budget.clone(), payer: self.payer.clone(), amount: rest });
     }
 
-    /// Takes more at once for the same payer; `false` if it gets no more now.
-    pub fn try_grow(&mut self, more: u64) -> bool {
-        let grown = self.budget.try_take(&self.payer, more);
-        if let Some(mut grown) = grown {
-            self.amount += std::mem::take(&mut grown.amount);
-            return true;
-        }
-        false
+    /// Adds another part of the same budget and payer.
+    pub fn join(&mut self, mut other: Held) {
+        debug_assert!(Arc::ptr_eq(&self.budget, &other.budget) && self.payer == other.payer);
+        self.amount += std::mem::take(&mut other.amount);
+    }
+
+    /// Gives the part back, and waits for it again once `pause` has ended.
+    pub(crate) async fn release_during(self, pause: impl Future<Output = ()>) -> Held {
+        let budget = self.budget.clone();
+        let payer = self.payer.clone();
+        let amount = self.amount;
+        drop(self);
+        pause.await;
+        budget.take(&payer, amount).await
     }
 }
 
@@ -262,11 +288,12 @@ mod tests {
         drop(all);
         let mut first = budget.try_take(&a, 60).unwrap();
         let second = budget.try_take(&b, 10).unwrap();
-        assert!(first.try_grow(5), "three quarters are not in use yet");
-        assert!(!first.try_grow(1), "it has more than half");
+        first.join(budget.try_take(&a, 5).expect("three quarters are not in use yet"));
+        assert!(budget.try_take(&a, 1).is_none(), "it has more than half");
+        assert!(budget.try_take_free(&a, 25).is_some() && budget.try_take_free(&a, 26).is_none());
         assert!(budget.try_take(&b, 25).is_some(), "it has less than half");
         drop(second);
-        assert!(first.try_grow(35), "it is alone again");
+        first.join(budget.try_take(&a, 35).expect("it is alone again"));
         drop(first);
         assert_eq!((budget.used(), budget.state.lock().payers.len()), (0, 0));
     }

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::process::Command;
 use std::time::Duration;
 
-use tests::clock::{now_ms, wait_for};
+use tests::clock::{beside, now_ms, wait_for};
 use tests::query::{self, Answer, seconds};
 use tests::{ClusterPlan, Node, write};
 
@@ -154,4 +154,19 @@ fn a_split_query_still_warns_of_ha_pairs_that_count_twice() {
     let text = "sum(count_over_time(work_total{cpu='0'}[7h]))";
     let warning = ask(&cluster.nodes[0], text, end_ms, None).unwrap_err();
     assert!(warning.contains("prometheus_replica"), "{warning}");
+}
+
+#[test]
+fn large_queries_that_fit_in_turn_wait_for_each_other() {
+    let cluster = ClusterPlan::of(1).flag("--memory.limit=256MiB").start();
+    let node = &cluster.nodes[0];
+    for first in (0..20_000).step_by(2_000) {
+        assert_eq!(crate::limits::write_series(node, "a", first..first + 2_000).status, 204);
+    }
+    let address = node.at.http;
+    let queries = (0..20).map(|_| beside(move || query::instant(address, "up + 1", None)));
+    for query in Vec::from_iter(queries) {
+        let answer = query.join().unwrap().and_then(Answer::complete).unwrap();
+        assert_eq!(answer.series().len(), 20_000);
+    }
 }

@@ -129,7 +129,7 @@ impl Admission {
         places.push(self.slots.take(payer, 1).await);
         // Cap at what a lone query can get, or the error would blame other queries.
         let bytes_max = bytes_max.min(self.own_bytes + self.shared.total() / 4 * 3);
-        let extra = Arc::new(Extra::new(self.shared.clone(), payer.clone()));
+        let extra = Arc::new(Extra::new(self.shared.clone(), payer.clone(), self.own_bytes));
         let shared: Arc<dyn SharedMemory> = extra.clone();
         let budget = Budget::sharing(bytes_max, self.own_bytes, shared);
         let slot = QuerySlot::new(places, budget, cpu, extra, self.workers);

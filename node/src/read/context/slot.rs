@@ -1,5 +1,7 @@
 //! A read's slot among those that run at the same time, and its memory.
 
+mod extra;
+
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -11,8 +13,9 @@ use journal::Blocking;
 use parking_lot::Mutex;
 use proto::{Matcher, NodeId};
 use query::{Memory, SourceError};
-use storage::{Budget, SharedMemory, StorageError};
+use storage::Budget;
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep};
 
 use super::calls::Calls;
 use super::costs::Costs;
@@ -20,9 +23,10 @@ use super::notices::{Notice, Notices};
 use super::shards::Sharded;
 use super::{Basis, ReadError, ReturnedMetrics};
 use crate::tenants::cpu_quota::{CpuAccount, CpuQuota, CpuQuotas};
-use crate::tenants::fair_budget::{FairBudget, Held, Payer};
+use crate::tenants::fair_budget::{Held, Payer};
 use crate::threads::{CpuTime, giving_way};
 use crate::tracking::Metered;
+pub(crate) use extra::Extra;
 
 /// Most series, or strings, that are merged or written on the thread that serves the request; more
 /// would hold up other requests.
@@ -36,6 +40,9 @@ const DECODED_FREE: usize = 32 << 10;
 const RETURNED_MAX: usize = 100_000;
 /// A read is small while it has used fewer bytes, and less than a 64th of its limit.
 const SMALL_BYTES_MAX: u64 = 1 << 20;
+/// Time limit for the work of a failed part to stop. It stops at its next allocation.
+const ABANDON_WAIT_MAX: Duration = Duration::from_secs(2);
+const ABANDON_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What all work for one query, or for a read of a peer, shares. Slot and memory are free when the
 /// last of that work has ended.
@@ -65,6 +72,8 @@ struct QueryState {
     extra: Option<Arc<Extra>>,
     /// The slots of tenants with a limit of their own, and last the slot among all reads.
     places: Mutex<Vec<Held>>,
+    /// The memory of attempts whose results are still in use.
+    kept: Mutex<Vec<Arc<Budget>>>,
     /// Most threads that decode samples at the same time.
     workers: usize,
     canceled: AtomicBool,
@@ -84,53 +93,6 @@ struct QueryState {
     cpu_time_elsewhere: AtomicU64,
     /// Where the CPU time is counted at the end, unless a quota counts it as it goes.
     account: OnceLock<CpuAccount>,
-}
-
-/// Memory beyond what comes with a slot.
-#[derive(Debug)]
-pub(crate) struct Extra {
-    shared: Arc<FairBudget>,
-    payer: Payer,
-    held: Mutex<Option<Held>>,
-    /// Whether what it holds is for the response, which outlives the pieces of the query.
-    is_for_response: AtomicBool,
-}
-
-impl Extra {
-    pub(crate) fn new(shared: Arc<FairBudget>, payer: Payer) -> Extra {
-        Extra { shared, payer, held: Mutex::new(None), is_for_response: AtomicBool::new(false) }
-    }
-
-    /// Holds exactly so many bytes from now on; `false` if it gets no more now.
-    fn resize(&self, bytes: u64) -> bool {
-        let mut held = self.held.lock();
-        match &mut *held {
-            Some(held) if held.amount() >= bytes => {
-                held.shrink_to(bytes);
-                true
-            }
-            Some(held) => held.try_grow(bytes - held.amount()),
-            None => {
-                *held = self.shared.try_take(&self.payer, bytes);
-                held.is_some()
-            }
-        }
-    }
-}
-
-impl SharedMemory for Extra {
-    fn take(&self, bytes: u64) -> Result<(), StorageError> {
-        let held = self.held.lock().as_ref().map_or(0, Held::amount);
-        self.resize(held.saturating_add(bytes)).then_some(()).ok_or(StorageError::NoMemory)
-    }
-
-    fn give_back(&self, bytes: u64) {
-        if let Some(held) = &mut *self.held.lock()
-            && !self.is_for_response.load(Ordering::Relaxed)
-        {
-            held.shrink_to(held.amount().saturating_sub(bytes));
-        }
-    }
 }
 
 impl Default for QuerySlot {
@@ -160,9 +122,47 @@ impl QuerySlot {
 
     /// The slot of a piece of the query. Its memory is given back when its work has ended.
     pub(crate) fn part(&self, bytes_max: u64) -> QuerySlot {
-        let budget = self.budget.part_within(bytes_max);
+        self.part_with(self.budget.part_within(bytes_max))
+    }
+
+    /// The slot of one attempt at the query, which leaves no memory behind if it fails.
+    pub(crate) fn attempt(&self) -> QuerySlot {
+        self.query.extra.iter().for_each(|extra| extra.begin_attempt());
+        self.part_with(self.budget.exact_part())
+    }
+
+    fn part_with(&self, budget: Budget) -> QuerySlot {
         let part = QuerySlot::of(self.query.clone(), budget, self.cpu.clone());
         QuerySlot { sharded: self.sharded.clone(), ..part }
+    }
+
+    /// Ends the work of a part that has failed, and waits until its memory is free.
+    pub(crate) async fn abandon(budget: Arc<Budget>) {
+        budget.close();
+        let until = Instant::now() + ABANDON_WAIT_MAX;
+        while Arc::strong_count(&budget) > 1 && Instant::now() < until {
+            sleep(ABANDON_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Keeps the memory of an attempt until the query ends.
+    pub(crate) fn keep(&self, attempt: Arc<Budget>) {
+        self.query.kept.lock().push(attempt);
+    }
+
+    /// Waits for the memory of the next attempt, and for `pause` if more memory is not the remedy.
+    /// Meanwhile another read may have the slot.
+    pub(crate) async fn await_memory(&self, pause: Duration) {
+        let Some(extra) = &self.query.extra else { return sleep(pause).await };
+        let reserved = extra.reserve(self.budget.peak(), self.budget.limit(), pause);
+        let Some(place) = self.query.places.lock().pop() else { return reserved.await };
+        let place = place.release_during(reserved).await;
+        self.query.places.lock().push(place);
+    }
+
+    /// Records that only the response is left to be written.
+    pub(crate) fn begin_response(&self) {
+        self.query.extra.iter().for_each(|extra| extra.begin_response());
     }
 
     fn of(query: Arc<QueryState>, budget: Budget, cpu: Option<Arc<CpuQuota>>) -> QuerySlot {
@@ -330,8 +330,7 @@ impl QuerySlot {
     /// memory for the answer. Without room for that in the shared memory, it keeps the slot.
     pub fn leave(&self, answer_bytes: usize) {
         let Some(extra) = &self.query.extra else { return };
-        extra.is_for_response.store(true, Ordering::Relaxed);
-        if extra.resize(answer_bytes as u64) {
+        if extra.keep_for_response(answer_bytes as u64) {
             self.query.places.lock().clear();
         }
     }

@@ -25,6 +25,7 @@ use query::{Plan, QueryError, QueryResult};
 use storage::shards::ShardSet;
 use tokio::time::Instant;
 
+use super::turns::in_turn;
 use super::workspace::QuerySpace;
 use crate::metrics::Metrics;
 use crate::read::sources::peers::ReadsClient;
@@ -86,12 +87,34 @@ impl LastOutcomes {
     }
 }
 
-/// Evaluates a query, on several nodes if that is worthwhile. `finish` runs on the thread pool.
+/// Evaluates a query once it finds memory. `finish` runs on the thread pool.
 pub(crate) async fn run<T: Send + 'static>(
     plan: Plan,
     space: &QuerySpace,
     finish: impl FnOnce(QueryResult) -> T + Send + 'static,
 ) -> Result<T, QueryError> {
+    let finish = Arc::new(Mutex::new(Some(finish)));
+    let attempts = in_turn(&space.pipeline, |part| {
+        let plan = plan.clone();
+        let finish = finish.clone();
+        let slot = space.slot().clone();
+        space.reset_totals();
+        attempt(plan, space.part_with(part), move |result| {
+            slot.begin_response();
+            let finish = finish.lock().take();
+            finish.expect("only one attempt succeeds")(result)
+        })
+    });
+    Ok(attempts.await?.0)
+}
+
+/// Evaluates a query, on several nodes if that is worthwhile.
+async fn attempt<T: Send + 'static>(
+    plan: Plan,
+    space: QuerySpace,
+    finish: impl FnOnce(QueryResult) -> T + Send + 'static,
+) -> Result<T, QueryError> {
+    let space = &space;
     let query = Query::new(plan, finish);
     let distributor = match distributor_for(query.plan(), space) {
         Ok(distributor) => distributor,

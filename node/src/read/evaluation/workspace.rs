@@ -15,7 +15,7 @@ use query::{
     SourceError,
 };
 use storage::{Selection, StorageError};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::QuerierError;
 use super::distributed::PartSender;
@@ -26,10 +26,6 @@ use crate::read::context::replica_labels::unused_replica_labels;
 use crate::read::context::shards::Sharded;
 use crate::read::context::{Budget, QuerySlot, ReadContext, ReadError, ReaderRequest, TimeRange};
 use crate::read::select::Pipeline;
-
-/// Time limit for the reads of a failed piece to stop. They stop at their next allocation.
-const ABANDON_WAIT_MAX: Duration = Duration::from_secs(2);
-const ABANDON_CHECK_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Clone)]
 pub(crate) struct PieceSettings {
@@ -114,7 +110,8 @@ impl QuerySpace {
         self.part_with(self.pipeline.part(slot).strict())
     }
 
-    fn part_with(&self, mut pipeline: Pipeline) -> QuerySpace {
+    /// A child workspace with the slot of this pipeline.
+    pub(super) fn part_with(&self, mut pipeline: Pipeline) -> QuerySpace {
         // Each source gets a fraction of the remaining time. Near the deadline all would miss it,
         // and the result would be partial. Renew the deadline, so that the query times out instead.
         pipeline.context.deadline = Instant::now() + self.timeout;
@@ -212,13 +209,9 @@ impl Workspace for QuerySpace {
     }
 
     async fn abandon(self) {
-        self.slot().budget.close();
-        let budget = Arc::downgrade(&self.slot().budget);
+        let budget = self.slot().budget.clone();
         drop(self);
-        let until = Instant::now() + ABANDON_WAIT_MAX;
-        while budget.strong_count() > 0 && Instant::now() < until {
-            sleep(ABANDON_CHECK_INTERVAL).await;
-        }
+        QuerySlot::abandon(budget).await;
     }
 
     async fn select_all(&self, plan: &Plan) -> Result<Selected, QueryError> {
@@ -302,7 +295,7 @@ mod tests {
             settings,
         );
         let timeout = space.part().context().deadline - Instant::now();
-        sleep(timeout).await;
+        tokio::time::sleep(timeout).await;
         assert_eq!(space.part().part().context().deadline - Instant::now(), timeout);
     }
 }

@@ -18,7 +18,7 @@ use crate::read::context::{Found, Notice, QuerySlot, ReadError, ReaderKind, Sele
 use crate::read::decode::downsampled::ReadPurpose;
 use crate::read::decode::ha_pairs::joined::Joining;
 use crate::read::decode::samples::SampleSpec;
-use crate::read::evaluation::{QuerierError, RunningQuery};
+use crate::read::evaluation::{QuerierError, RunningQuery, read_in_turn};
 use crate::read::merge::MergedSeries;
 use crate::read::select::{MergedRead, SampleUse};
 
@@ -137,8 +137,13 @@ impl RunningQuery<'_> {
         // At the destination, the history must have the labels that the senders will send there.
         rules.external_labels.retain(|_, _| context.request.reader != ReaderKind::Export);
         let names = Dictionary::new();
-        let MergedRead { merged, missing, sample_notices } =
-            self.read(self.pipeline.series(&selections, &rules, samples, &names)).await?;
+        let found = read_in_turn(&self.pipeline, |part| {
+            let selections = &selections;
+            let rules = &rules;
+            let names = &names;
+            async move { part.series(selections, rules, samples, names).await }
+        });
+        let MergedRead { merged, missing, sample_notices } = self.read(found).await?;
         let coarser = sample_notices.into_iter().find(Notice::is_coarser);
         let hidden_name = request.hides_tenant.then_some(rules.tenant_label);
         let slot = self.slot().clone();

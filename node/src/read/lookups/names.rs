@@ -7,7 +7,7 @@ use proto::{Labels, MetadataEntry};
 use super::label_sets::LabelSets;
 pub use crate::read::context::{Found, Selectors};
 use crate::read::context::{QuerySlot, ReadError, TimeRange, held_bytes};
-use crate::read::evaluation::{QuerierError, RunningQuery};
+use crate::read::evaluation::{QuerierError, RunningQuery, read_in_turn};
 use crate::read::select::{Pipeline, read_metadata};
 
 /// Entries of each metric family; several if tenants or targets disagree.
@@ -28,10 +28,14 @@ impl RunningQuery<'_> {
         &self,
         selectors: &Selectors,
         times: TimeRange,
-        encode: impl FnOnce(Found<LabelSets>) -> Result<T, ReadError> + Send + 'static,
+        encode: impl FnOnce(Found<LabelSets>) -> Result<T, ReadError> + Clone + Send + 'static,
     ) -> Result<T, QuerierError> {
         self.count_reads(selectors);
-        self.read(label_sets(&self.pipeline, selectors, times, encode)).await
+        let found = read_in_turn(&self.pipeline, move |part| {
+            let encode = encode.clone();
+            async move { label_sets(&part, selectors, times, encode).await }
+        });
+        self.read(found).await
     }
 
     /// The label names of the series that match any selector, or of all if there is none.
@@ -41,7 +45,12 @@ impl RunningQuery<'_> {
         times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, QuerierError> {
         self.count_reads(selectors);
-        self.read(self.pipeline.strings("", selectors, times)).await
+        let found =
+            read_in_turn(
+                &self.pipeline,
+                |part| async move { part.strings("", selectors, times).await },
+            );
+        self.read(found).await
     }
 
     /// The values of a label, for the same series as [`RunningQuery::label_names`].
@@ -52,7 +61,10 @@ impl RunningQuery<'_> {
         times: TimeRange,
     ) -> Result<Found<BTreeSet<String>>, QuerierError> {
         self.count_reads(selectors);
-        self.read(label_values(&self.pipeline, name, selectors, times)).await
+        let found = read_in_turn(&self.pipeline, |part| async move {
+            label_values(&part, name, selectors, times).await
+        });
+        self.read(found).await
     }
 
     /// The metadata of one metric family, or of all.
@@ -89,7 +101,7 @@ pub(crate) async fn label_sets<T: Send + 'static>(
 /// An encoder for [`label_sets`].
 pub(crate) fn as_labels(
     slot: &QuerySlot,
-) -> impl FnOnce(Found<LabelSets>) -> Result<Found<Vec<Labels>>, ReadError> + use<> {
+) -> impl FnOnce(Found<LabelSets>) -> Result<Found<Vec<Labels>>, ReadError> + Clone + use<> {
     let budget = slot.budget.clone();
     move |Found { items, warnings }| Ok(Found { items: items.to_labels(&budget)?, warnings })
 }
