@@ -8,6 +8,7 @@
 //! node's head partitions.
 
 pub mod alias;
+mod bodies;
 mod builder;
 mod counting;
 mod first_readings;

@@ -23,6 +23,8 @@ use super::limits_file::Limits;
 const SERIES_RESERVE: u64 = 16;
 /// Most tenants that are remembered because they had no room here.
 const REFUSED_MAX: usize = 10_000;
+/// A node that has run out of its share of series asks for all that it can get for so long.
+const SHORTAGE_TIME: Duration = Duration::from_secs(5);
 /// Time over which the speed of a tenant is measured.
 const MEASURE: Duration = Duration::from_secs(1);
 /// A node asks for a share of the rate that fills its bucket in this time.
@@ -39,8 +41,8 @@ pub struct Quota {
     node: NodeId,
     /// Of tenants that have an `ingestion_rate` and have sent something lately.
     buckets: Mutex<BTreeMap<TenantName, Bucket>>,
-    /// Tenants that wanted a series since the last heartbeat although this node's share is 0.
-    refused: Mutex<BTreeSet<TenantName>>,
+    /// When tenants last ran out of this node's share of their series.
+    refused: Mutex<BTreeMap<TenantName, Instant>>,
 }
 
 /// The samples that a tenant may send now. The bucket fills with this node's share of the rate.
@@ -289,13 +291,19 @@ impl Quota {
         buckets.iter().map(|(tenant, bucket)| (tenant.clone(), bucket.demand())).collect()
     }
 
-    /// Remembers a tenant for the next heartbeat: else the leader would never hear of one that has
-    /// no series here, and cannot get any.
+    /// Remembers a tenant for the next heartbeats. Otherwise the leader would never hear of one
+    /// that has no series here, and cannot get any.
     fn note_refused(&self, tenant: &TenantName) {
         let mut refused = self.refused.lock();
-        if refused.len() < REFUSED_MAX && !refused.contains(tenant) {
-            refused.insert(tenant.clone());
+        if refused.len() < REFUSED_MAX || refused.contains_key(tenant) {
+            refused.insert(tenant.clone(), Instant::now());
         }
+    }
+
+    fn refused_lately(&self) -> BTreeSet<TenantName> {
+        let mut refused = self.refused.lock();
+        refused.retain(|_, at| at.elapsed() < SHORTAGE_TIME);
+        refused.keys().cloned().collect()
     }
 
     /// Whether this node takes new series of a tenant. Older ones may be here all the same.
@@ -304,14 +312,18 @@ impl Quota {
         state.ring_of(tenant).is_none_or(|ring| ring.nodes.contains(&self.node))
     }
 
+    /// Whether this node is or becomes an owner of a tenant; `None` if the tenant is not placed.
+    fn is_owner_of(&self, tenant: &TenantName) -> Option<bool> {
+        let state = self.state.borrow();
+        let ring = state.ring_of(tenant)?;
+        Some(state.placement(&ring.name, tenant.as_str())?.is_or_will_be_owner(ring, self.node))
+    }
+
     /// Whether series of a tenant may arrive here in a moment, because it moves.
     fn expects_series(&self, tenant: &TenantName) -> bool {
         let state = self.state.borrow().clone();
-        let Some(ring) = state.ring_of(tenant) else { return false };
         // A spare would hold a share that the owners need.
-        let placement = state.placement(&ring.name, tenant.as_str());
-        placement.is_some_and(|placement| placement.is_or_will_be_owner(ring, self.node))
-            && is_moving(&state, &self.lease, tenant)
+        self.is_owner_of(tenant) == Some(true) && is_moving(&state, &self.lease, tenant)
     }
 
     /// Copies that the cluster keeps of a tenant's series.
@@ -384,7 +396,7 @@ impl Needs for Usage {
         let demands = self.quota.demands();
         let shared = held.by_need.keys().filter_map(|key| key.split_once('/'));
         let shared = shared.filter_map(|(_, tenant)| TenantName::new(tenant).ok());
-        let refused = std::mem::take(&mut *self.quota.refused.lock());
+        let refused = self.quota.refused_lately();
         let tenants = series.keys().chain(demands.keys()).chain(&refused).cloned().chain(shared);
         let mut needs = BTreeMap::new();
         for tenant in tenants.collect::<BTreeSet<_>>() {
@@ -395,15 +407,24 @@ impl Needs for Usage {
                 let is_here = self.quota.is_in_ring_of(&tenant);
                 let used = series.get(&tenant).copied().filter(|_| is_here).unwrap_or(0);
                 let copies = self.quota.copies(&tenant);
+                let key = series_key(&tenant);
+                let is_spent = used > 0 && used >= held.of(&key, series_max);
+                if is_spent {
+                    self.quota.note_refused(&tenant);
+                }
                 let mut wanted = with_reserve(used, series_max, SERIES_RESERVE);
-                if self.quota.expects_series(&tenant) {
+                if is_spent || refused.contains(&tenant) || self.quota.expects_series(&tenant) {
+                    // Writes wait for the next share, and nobody knows how many series follow.
                     wanted = wanted.max(series_max);
-                } else if used == 0 && !refused.contains(&tenant) {
+                } else if used == 0 && is_here && self.quota.is_owner_of(&tenant) != Some(false) {
                     // An idle node is content with its even part.
                     wanted = wanted.min(held.even_part(series_max));
+                } else if used == 0 {
+                    // In a large cluster, the parts of all other nodes would starve the owners.
+                    wanted = 0;
                 }
                 let need = Need { limit: series_max, copies, used, wanted };
-                add_need(&mut needs, held, series_key(&tenant), need);
+                add_need(&mut needs, held, key, need);
             }
             if rate_max != u64::MAX {
                 let demand = demands.get(&tenant).copied().unwrap_or_default();

@@ -7,7 +7,7 @@ use proto::{KeyedMap, Labels, MetadataEntry, MetricType, SeriesId, TenantName, T
 use tokio::time::Instant;
 
 use super::SeriesWriter;
-use super::ingester::{Ingester, WriteError, no_room};
+use super::ingester::{Ingester, WriteError};
 use super::metadata::{MetadataKey, key_of};
 use super::pairs::{PairFilter, Protocol, Received};
 use super::relabeling::{Filters, Relabeler, Split};
@@ -363,11 +363,12 @@ impl<'a> RequestBuilder<'a> {
             )));
         }
         let more = (self.decoded_bytes + ahead).min(limit).saturating_sub(self.held_bytes());
-        let Some(permit) = &mut self.permit else {
-            self.permit = Some(self.ingester.reserve(&self.request.tenant, more)?);
-            return Ok(());
-        };
-        if permit.try_grow(more as u64) { Ok(()) } else { Err(no_room()) }
+        let more = self.ingester.reserve(&self.request.tenant, more)?;
+        match &mut self.permit {
+            Some(permit) => permit.join(more),
+            None => self.permit = Some(more),
+        }
+        Ok(())
     }
 
     pub(super) fn finish(mut self) -> Result<Built, WriteError> {

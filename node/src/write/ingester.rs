@@ -10,6 +10,7 @@ use proto::{Labels, TenantName};
 use tokio::time::{Duration, Instant, timeout_at};
 
 use super::alias::Aliases;
+use super::bodies::Body;
 use super::builder::{Built, RequestBuilder};
 use super::membership::ClusterRouting;
 use super::metadata::SentMetadata;
@@ -24,8 +25,6 @@ use crate::tenants::quota::Quota;
 
 /// Time limit for reading a body and for its turn to be parsed: it holds memory meanwhile.
 pub(super) const BODY_DEADLINE: Duration = Duration::from_secs(15);
-/// A body reserves its part of the budget in steps of so many bytes.
-const BODY_STEP_BYTES: usize = 64 << 10;
 
 /// Admits the writes of tenants and makes them durable.
 pub struct Ingester {
@@ -248,7 +247,15 @@ impl Ingester {
     }
 
     pub(super) fn reserve(&self, tenant: &TenantName, bytes: usize) -> Result<Held, WriteError> {
-        self.budget.try_take(&Some(tenant.clone()), bytes as u64).ok_or_else(no_room)
+        let payer = Some(tenant.clone());
+        loop {
+            if let Some(permit) = self.budget.try_take(&payer, bytes as u64) {
+                return Ok(permit);
+            }
+            if !self.router.bodies().evict_stalled(tenant) {
+                return Err(no_room());
+            }
+        }
     }
 
     /// Reads the body up to its limit. A body reserves its part of the budget as it arrives, so
@@ -264,25 +271,31 @@ impl Ingester {
         if length.is_some_and(|length| length > limit) {
             return Err(over_limit(limit));
         }
-        let mut permit = self.reserve(tenant, 0)?;
-        let mut body = BytesMut::new();
-        while let Some(chunk) = chunks.next().await {
+        let mut body = Body::new(self.reserve(tenant, 0)?);
+        loop {
+            let next;
+            if body.bytes.is_empty() || Some(body.bytes.len()) == length {
+                next = chunks.next().await;
+            } else {
+                let kept = self.router.bodies().keep_until(tenant, body, chunks.next()).await;
+                (body, next) = kept.ok_or_else(stalled)?;
+            }
+            let Some(chunk) = next else { return Ok((body.bytes, body.permit)) };
             let chunk = chunk.map_err(|error| WriteError::BrokenBody(error.to_string()))?;
-            let arrived = body.len() + chunk.len();
-            if arrived > limit {
+            if body.bytes.len() + chunk.len() > limit {
                 return Err(over_limit(limit));
             }
-            if arrived as u64 > permit.amount() {
-                let wanted = arrived.next_multiple_of(BODY_STEP_BYTES);
-                let wanted = wanted.min(length.unwrap_or(limit)).max(arrived);
-                if !permit.try_grow(wanted as u64 - permit.amount()) {
-                    return Err(no_room());
-                }
-            }
-            body.extend_from_slice(&chunk);
+            body.permit.join(self.reserve(tenant, chunk.len())?);
+            body.append(&chunk);
         }
-        Ok((body, permit))
     }
+}
+
+fn stalled() -> WriteError {
+    overloaded(
+        "the body stalled while other writes of this tenant needed its memory \
+         (--receive.inflight-bytes-max)",
+    )
 }
 
 fn too_fast(tenant: &TenantName, limits: &TenantLimits) -> WriteError {
@@ -293,7 +306,7 @@ fn overloaded(text: &str) -> WriteError {
     Unavailable::Overloaded(text.to_owned()).into()
 }
 
-pub(super) fn no_room() -> WriteError {
+fn no_room() -> WriteError {
     overloaded("no memory is left for writes of this tenant (--receive.inflight-bytes-max)")
 }
 

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use cluster::lease::shares::Shares;
 use cluster::state::{Effect, Placement};
 use cluster::{Answer, Cluster, ClusterState, Hashring, MemberState};
 use proto::ids::tenant_seed;
 use proto::tombstones::Tombstones;
 use proto::{NodeId, TenantName};
-use tokio::time::{Duration, Instant, timeout, timeout_at};
+use tokio::time::{Duration, Instant, sleep, timeout, timeout_at};
 
 use super::outcome::{SUSPENDED, Unavailable};
 use super::request::AcceptedTime;
@@ -18,6 +19,8 @@ use super::split::RingView;
 use super::tables::Tables;
 use crate::codes::Code;
 use crate::tenants::quota;
+
+const SHARES_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Longest wait for a tenant's new nodes, and for its ring if the caller has no deadline.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -200,6 +203,21 @@ impl Routing for ClusterRouting {
         !quota::is_moving(&self.cluster.state(), &lease, tenant)
             && quota::is_used_up(&lease, tenant)
     }
+
+    async fn await_shares(&self) {
+        let lease = self.cluster.lease();
+        // Each lease brings its own allocation, even if this node's shares are the same.
+        let before = lease.shares();
+        while is_same(lease.shares().as_ref(), before.as_ref()) {
+            sleep(SHARES_CHECK_INTERVAL).await;
+        }
+        // The owners get theirs with the same round of heartbeats.
+        sleep(SHARES_CHECK_INTERVAL).await;
+    }
+}
+
+fn is_same(a: Option<&Arc<Shares>>, b: Option<&Arc<Shares>>) -> bool {
+    a.map(Arc::as_ptr) == b.map(Arc::as_ptr)
 }
 
 /// Whether the tenant is about to get another node for its copies. After the last node of a zone

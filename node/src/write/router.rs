@@ -5,7 +5,8 @@
 //!    know nearly all series. The replica gets the series that it does not know again, with labels.
 //! 2. **The tenant's nodes changed** ([`Router::route`]). Copies on replicas that take no writes
 //!    any more do not count, so the whole request is routed anew. A request that finds too few
-//!    nodes waits for this change if one of them is about to be replaced.
+//!    nodes waits for this change if one of them is about to be replaced. One whose new series
+//!    need larger shares of the tenant's limit is repeated with each lease.
 //! 3. **The sender encodes labels in its own way** ([`Router::write`]). The hash of its bytes is no
 //!    series id, and the real id may belong to other owners. That shows only when replicas do not
 //!    know the series, so these are written last, as a request of their own.
@@ -23,6 +24,7 @@ use storage::head::LastSample;
 use tokio::time::{Instant, timeout_at};
 
 use super::alias::Aliases;
+use super::bodies::Bodies;
 use super::newest::{Lookup, Owners};
 use super::outcome::{Unavailable, WriteOutcome};
 use super::pairs::Standbys;
@@ -82,6 +84,8 @@ pub trait Routing: Send + Sync {
     /// Whether the cluster uses the tenant's whole limit on series. Else a node that refuses new
     /// ones gets a larger share.
     fn is_used_up(&self, tenant: &TenantName) -> bool;
+    /// Waits until the nodes have their next shares of the limits.
+    async fn await_shares(&self);
 }
 
 /// Times of the router.
@@ -104,6 +108,7 @@ pub struct Router {
     recent_deltas: RecentDeltas,
     recent_resources: RecentResources,
     standbys: Standbys,
+    bodies: Bodies,
     options: RouterOptions,
     runtime: tokio::runtime::Handle,
 }
@@ -143,6 +148,7 @@ impl Router {
             recent_deltas,
             recent_resources,
             standbys: Standbys::default(),
+            bodies: Bodies::default(),
             options,
             runtime,
         }
@@ -161,6 +167,11 @@ impl Router {
     /// The requests of standbys that this node keeps.
     pub(crate) fn standbys(&self) -> &Standbys {
         &self.standbys
+    }
+
+    /// The requests that have arrived only in part.
+    pub(super) fn bodies(&self) -> &Bodies {
+        &self.bodies
     }
 
     /// For some series of a request, the last stored sample up to the time beside each.
@@ -231,6 +242,13 @@ impl Router {
         timeout_at(deadline, self.routing.await_substitutes(tenant)).await == Ok(true)
     }
 
+    /// After a 503, all series of the sender would wait for its next retry, and vmagent doubles
+    /// its pause each time. So the request waits here, as long as another attempt has time.
+    async fn gets_shares(&self, deadline: Instant) -> bool {
+        let last = deadline - self.options.request_timeout / 10;
+        Instant::now() < last && timeout_at(last, self.routing.await_shares()).await.is_ok()
+    }
+
     /// Removes the zeros of start timestamps that would lie before stored samples.
     async fn check_starts(
         &self,
@@ -288,14 +306,20 @@ impl Router {
         // Kept from attempt to attempt: where a greater value was stored, the next attempt finds an
         // equal one and no conflict.
         let mut conflicts = BTreeSet::new();
-        for _ in 0..REROUTES_MAX {
+        let mut reroutes = 0;
+        while reroutes < REROUTES_MAX {
             let view = self.view(&request.tenant, deadline).await?;
             let attempt = Arc::new(Attempt { request, view, _permit: permit.clone() });
             match self.try_once(&attempt, &mut conflicts, deadline, outcome).await {
                 Ok(reencoded) => return Ok(reencoded),
-                Err(AttemptError::RingChanged) => {}
+                Err(AttemptError::RingChanged) => reroutes += 1,
                 Err(AttemptError::Unavailable(Unavailable::Exhausted { .. }))
-                    if self.gets_substitutes(&attempt.request.tenant, deadline).await => {}
+                    if self.gets_substitutes(&attempt.request.tenant, deadline).await =>
+                {
+                    reroutes += 1;
+                }
+                Err(AttemptError::Unavailable(Unavailable::ShareTooSmall(_)))
+                    if self.gets_shares(deadline).await => {}
                 Err(AttemptError::Unavailable(unavailable)) => return Err(unavailable),
             }
             request = attempt.request.clone();

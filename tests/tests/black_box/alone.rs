@@ -5,6 +5,7 @@
 
 mod demo;
 mod distributed;
+mod explosion;
 mod flood;
 mod limits;
 mod memory;

@@ -1,9 +1,10 @@
-//! Connections that announce a body and never send it do not use up the memory budget of others.
+//! Connections that never send all of their body do not use up the memory budget of others.
 
 use std::io::Write;
 use std::net::TcpStream;
+use std::time::Duration;
 
-use tests::clock::now_ms;
+use tests::clock::{now_ms, pause};
 use tests::{ClusterPlan, write};
 
 /// Largest body of a write. The node's budget has room for [`CONNECTIONS`] of them.
@@ -37,4 +38,27 @@ fn writes_go_on_beside_connections_that_send_only_heads() {
         assert!(response.is_success(), "write {number}: {response:?}");
     }
     drop(silent);
+}
+
+#[test]
+fn writes_go_on_beside_stalled_writes_of_their_tenant() {
+    let cluster = ClusterPlan::of(1).flag("--memory.limit=256MiB").start();
+    let at = cluster.nodes[0].at.write;
+    let head = format!("POST {} HTTP/1.1\r\nHost: {at}\r\nContent-Length: 200000", write::RECEIVE);
+    for sent in [1_000, 199_000] {
+        let request = [format!("{head}\r\n\r\n").into_bytes(), vec![0; sent]].concat();
+        let stalled = Vec::from_iter((0..200).map(|_| {
+            let mut stream = TcpStream::connect(at).expect("the node listens");
+            // The node refuses those that arrive when the others have all the memory.
+            let _ = stream.write_all(&request);
+            stream
+        }));
+        pause(Duration::from_secs(2));
+        for _ in 0..5 {
+            let response =
+                crate::limits::write_series(&cluster.nodes[0], "default-tenant", 0..5_000);
+            assert!(response.is_success(), "beside writes of {sent} bytes: {response:?}");
+        }
+        drop(stalled);
+    }
 }

@@ -151,6 +151,10 @@ impl Routing for FixedRouting {
     fn is_used_up(&self, _tenant: &TenantName) -> bool {
         *self.is_used_up.lock()
     }
+
+    async fn await_shares(&self) {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 struct Bench {
@@ -490,6 +494,23 @@ async fn write_at_limit(live: [u64; 2], is_used_up: bool) -> Result<WriteOutcome
         bench.replicas.nodes.lock().insert(NodeId(node), Node::AtLimit);
     }
     bench.router.write(request(1.0), None).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_waits_for_larger_shares() {
+    for (is_used_up, samples) in [(false, 40), (true, 0)] {
+        let bench = bench_of(&[[1, 2]], [1, 2].map(NodeId).into(), 2, true);
+        *bench.routing.is_used_up.lock() = false;
+        bench.replicas.nodes.lock().extend([1, 2].map(|node| (NodeId(node), Node::AtLimit)));
+        let leader = async {
+            tokio::time::sleep(Duration::from_millis(7_500)).await;
+            *bench.routing.is_used_up.lock() = is_used_up;
+            bench.replicas.nodes.lock().retain(|_, _| is_used_up);
+        };
+        let (written, ()) = tokio::join!(biased; bench.router.write(request(1.0), None), leader);
+        let written = written.unwrap();
+        assert_eq!((written.samples, written.rejections.count), (samples, 40 - samples));
+    }
 }
 
 #[tokio::test(start_paused = true)]
