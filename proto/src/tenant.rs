@@ -28,6 +28,9 @@ pub enum TenantNameError {
     /// `.` or `..`.
     #[error("the tenant name may not be {0:?}")]
     Dots(String),
+    /// It is valid, but its author means something else.
+    #[error("the tenant name {0:?} {1}; write the exact name of one tenant")]
+    NotLiteral(String, &'static str),
 }
 
 impl TenantName {
@@ -46,6 +49,24 @@ impl TenantName {
             return Err(TenantNameError::Dots(name.to_owned()));
         }
         Ok(TenantName(Arc::from(name)))
+    }
+
+    /// Checks the name of a tenant in the settings of rules. Rules in a tenant that nobody writes
+    /// to never fire, so a valid name is refused too if it looks like a pattern or is quoted.
+    pub fn literal(name: &str) -> Result<TenantName, TenantNameError> {
+        let is_between = |first, last| name.starts_with(first) && name.ends_with(last);
+        let why = if name.contains(['*', '?', '[', '|']) {
+            "is a pattern"
+        } else if name.contains(".+") || is_between('(', ')') {
+            "is a regular expression"
+        } else if name.starts_with('!') {
+            "is a negation"
+        } else if name.starts_with('\'') {
+            "is in quotes"
+        } else {
+            return TenantName::new(name);
+        };
+        Err(TenantNameError::NotLiteral(name.to_owned(), why))
     }
 
     /// The tenant that an external label of a block names. Others allow more characters there: `/`
@@ -105,6 +126,17 @@ mod tests {
         assert!(matches!(TenantName::new(".."), Err(TenantNameError::Dots(_))));
         assert!(matches!(TenantName::new("a/b"), Err(TenantNameError::BadCharacter(_, '/'))));
         assert_eq!(TenantName::new(&"x".repeat(151)), Err(TenantNameError::TooLong(151)));
+    }
+
+    #[test]
+    fn a_literal_name_is_no_pattern() {
+        for name in ["*", "team-*", ".*", "team-.+", "team-?", "a|b", "(a)", "!a", "'a'"] {
+            let found = TenantName::literal(name);
+            assert!(matches!(found, Err(TenantNameError::NotLiteral(..))), "{name}");
+        }
+        for name in ["a.b", "a+b@example.org", "shop(eu)", "o'neil", "~C3~B6", "a/b", ""] {
+            assert_eq!(TenantName::literal(name), TenantName::new(name));
+        }
     }
 
     #[test]

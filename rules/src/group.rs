@@ -119,6 +119,9 @@ impl Group {
             return Err("a group needs a name".to_owned());
         }
         sources::check(&spec, &rules)?;
+        if unknown == UnknownKeys::Refused {
+            sources::check_literal(&spec)?;
+        }
         let strategy = spec.partial_response_strategy.as_deref().unwrap_or_default();
         if !["", "warn", "abort"].contains(&strategy.to_lowercase().as_str()) {
             return Err(format!("partial_response_strategy is {strategy:?}, not warn or abort"));

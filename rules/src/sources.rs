@@ -37,6 +37,17 @@ pub(crate) fn check(spec: &GroupSpec, rules: &[Rule]) -> Result<(), String> {
     })
 }
 
+/// Refuses names that mean something else than their author thinks. A stored group may have some.
+pub(crate) fn check_literal(spec: &GroupSpec) -> Result<(), String> {
+    let mut names = spec.source_tenants.iter();
+    names.find(|name| TenantName::literal(&name.replace('*', "x")).is_err()).map_or(
+        Ok(()),
+        |name| {
+            Err(format!("source_tenants has {name:?}: write an exact name, or a pattern with *"))
+        },
+    )
+}
+
 fn check_name(name: &str) -> Result<(), String> {
     TenantName::new(name).map_err(|error| format!("source_tenants: {error}"))?;
     let mut before = name.match_indices(".*").map(|(at, _)| &name[..at]);

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use proto::TenantName;
 use reqwest::redirect::Policy;
 use serde::Deserialize;
 
@@ -13,7 +14,7 @@ use super::{Shared, Target};
 use crate::client;
 use crate::client::login::{Http, HttpConfig};
 use crate::config::alertmanager_url;
-use crate::config::value::{lasting, tenant};
+use crate::config::value::lasting;
 use crate::config::yaml::{self, given, or_default};
 use crate::relabel::RelabelConfigs;
 
@@ -139,11 +140,11 @@ fn shared(entry: Entry, folder: &Path) -> Result<Shared, String> {
     {
         return Err("tenants takes exact names, at least one; leave it out for all".to_owned());
     }
-    let names = names.map(|names| names.iter().map(|name| tenant(name)).collect());
+    let names = names.map(|names| names.iter().map(|name| TenantName::literal(name)).collect());
     let relabeling = entry.alert_relabel_configs.compile("alert");
     Ok(Shared {
         http: http.map_err(|error| format!("http_config: {error}"))?,
-        tenants: names.transpose().map_err(|why| format!("a name in tenants {why}"))?,
+        tenants: names.transpose().map_err(|why| format!("tenants: {why}"))?,
         relabeling: relabeling.map_err(|why| format!("alert_relabel_configs: {why}"))?,
     })
 }

@@ -5,7 +5,8 @@ use std::fmt;
 use glob::Pattern;
 use proto::TenantName;
 
-use super::value::{Reason, tenant};
+use super::rules::literal_tenant;
+use super::value::Reason;
 
 /// In a tenant's name, it stands for the namespace of the object.
 const PLACEHOLDER: &str = "{namespace}";
@@ -49,7 +50,7 @@ impl NamespaceTenant {
         if name.contains('*') {
             return Err(format!("has the tenant {name:?}: write {PLACEHOLDER} instead of *"));
         } else if !name.is_empty() {
-            tenant(&name.replace(PLACEHOLDER, "x"))?;
+            literal_tenant(&name.replace(PLACEHOLDER, "x"))?;
         }
         let namespaces = Pattern::new(glob).map_err(|error| format!("is no glob: {error}"))?;
         Ok(NamespaceTenant { namespaces, tenant: name.to_owned() })
@@ -118,7 +119,9 @@ mod tests {
 
     #[test]
     fn mistakes_are_refused() {
-        for text in ["monitoring", "=a", "Team=a", "a=b/c", "a={name}", "a=*", "a=b,", "**x=a"] {
+        for text in
+            ["monitoring", "=a", "Team=a", "a=b/c", "a={name}", "a=*", "a=.+", "a=b,", "**x=a"]
+        {
             assert!(NamespaceTenant::parse_list(text).is_err(), "{text}");
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::TenantName;
 use rules::Group;
 use serde::Deserialize;
 
@@ -86,14 +87,15 @@ impl Entry {
 impl RulesSection {
     pub(super) fn parse(self) -> Result<ByTenant<RuleLimits>, String> {
         let default = self.default.over(&RuleLimits::default());
-        ByTenant::parse(default, self.tenants, |_, entry, default| Ok(entry.over(default)))
+        ByTenant::parse(default, self.tenants, |name, entry, default| {
+            TenantName::literal(name).map_err(|error| format!("rules.tenants: {error}"))?;
+            Ok(entry.over(default))
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use proto::TenantName;
-
     use super::*;
     use crate::tenants::limits_file::Limits;
 

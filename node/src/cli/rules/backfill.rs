@@ -85,7 +85,8 @@ pub(super) fn command() -> Command {
 
 pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), CliError> {
     let name = arguments.get_one::<String>("tenant").map_or("", String::as_str);
-    let tenant = TenantName::new(name).map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
+    let tenant =
+        TenantName::literal(name).map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
     if !arguments.get_flag("dry-run") {
         bucket_config(arguments)?;
     }

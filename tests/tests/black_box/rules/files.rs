@@ -270,3 +270,39 @@ fn a_renamed_file_leaves_no_gap_and_ends_only_what_nobody_continues() {
     let found = query::instant(http, &format!("count_over_time(({resumed})[3m:10ms])"), None);
     assert_eq!(found.unwrap().series()[0].points[0].1, "1", "it begins once");
 }
+
+#[test]
+fn a_pattern_in_place_of_a_tenant_is_refused() {
+    let folder = tempfile::tempdir().unwrap();
+    for (name, text) in [
+        ("rules.yml", "groups: [{name: g, rules: [{alert: A, expr: up}]}]"),
+        (
+            "sources.yml",
+            "groups: [{name: g, source_tenants: [a-.+], rules: [{alert: A, expr: up}]}]",
+        ),
+        ("limits.yml", "rules: {tenants: {team-*: {ruler_max_rules_per_rule_group: 5}}}"),
+    ] {
+        std::fs::write(folder.path().join(name), text).unwrap();
+    }
+    for (flag, error) in [
+        ("--rule-file=team-a=rules.yml", ""),
+        ("--rule-file=*=rules.yml", "\"*\" is a pattern"),
+        ("--rule-file=team-*=rules.yml", "\"team-*\" is a pattern"),
+        ("--rule-file='a'=rules.yml", "is in quotes"),
+        ("--rule-file=a=sources.yml", "source_tenants has \"a-.+\""),
+        ("--rules.kubernetes-namespace=a=.+", "is a regular expression"),
+        ("--receive.limits-config-file=limits.yml", "\"team-*\" is a pattern"),
+        (
+            "--alertmanagers.config=alertmanagers: [{static_configs: [am:1], tenants: ['!a']}]",
+            "negation",
+        ),
+    ] {
+        let mut command = tests::node::granary();
+        let output = command.current_dir(&folder).args(["config", "check", flag]).output().unwrap();
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.success() == error.is_empty() && said.contains(error),
+            "{flag}: {said}"
+        );
+    }
+}
