@@ -168,8 +168,9 @@ fn runtime() -> Result<tokio::runtime::Runtime, CliError> {
     runtime.map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))
 }
 
+/// Tenants choose much of what commands print, so no control character reaches the terminal.
 fn print(text: &str) -> Result<(), CliError> {
-    match std::io::stdout().write_all(text.as_bytes()) {
+    match std::io::stdout().write_all(notation::escaped_lines(text).as_bytes()) {
         Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(CliError::Failed(format!("cannot write to stdout: {error}")))
         }
@@ -183,7 +184,11 @@ fn finish(result: Result<(), CliError>) -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // If stderr is closed, nobody reads it.
-            let _ = writeln!(std::io::stderr(), "error: {error}");
+            let _ = writeln!(
+                std::io::stderr(),
+                "error: {}",
+                notation::escaped_lines(&error.to_string())
+            );
             error.exit_code()
         }
     }

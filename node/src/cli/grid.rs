@@ -1,5 +1,9 @@
 //! Tables for terminals.
 
+/// A wider cell juts out of its column. Padding all others for it would multiply the output, and
+/// `format!` panics on a width over 65,535.
+const WIDTH_MAX: usize = 1_000;
+
 /// Rows under headings; columns as wide as their widest cell.
 pub(super) struct Grid {
     rows: Vec<Vec<String>>,
@@ -22,7 +26,7 @@ impl Grid {
         let mut widths = vec![0; self.rows[0].len()];
         for row in &self.rows {
             for (width, cell) in widths.iter_mut().zip(row) {
-                *width = cell.chars().count().max(*width);
+                *width = cell.chars().count().clamp(*width, WIDTH_MAX);
             }
         }
         self.rows
@@ -47,6 +51,14 @@ pub(super) fn printable(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_huge_cell_is_printed_whole_and_pads_no_other_one() {
+        let huge = "x".repeat(70_000);
+        let mut grid = Grid::new(&["A", "N"]);
+        grid.row(vec![huge.clone(), "1".to_owned()]);
+        assert_eq!(grid.render(), format!("{:1000}  N\n{huge}  1\n", "A"));
+    }
 
     #[test]
     fn columns_line_up() {

@@ -46,9 +46,18 @@ pub(super) fn quoted(text: &str) -> String {
 /// Replaces control characters, which could change a terminal, by the escapes that PromQL and JSON
 /// have in common.
 pub(super) fn escaped(text: &str) -> String {
+    escaped_except(text, &[])
+}
+
+/// The same for a whole output, which keeps its lines and tabs.
+pub(super) fn escaped_lines(text: &str) -> String {
+    escaped_except(text, &['\n', '\t'])
+}
+
+fn escaped_except(text: &str, kept: &[char]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for c in text.chars() {
-        match c.is_control() {
+        match c.is_control() && !kept.contains(&c) {
             true => escaped += &format!("\\u{:04x}", u32::from(c)),
             false => escaped.push(c),
         }
@@ -72,6 +81,13 @@ mod tests {
     use super::*;
 
     proptest! {
+        #[test]
+        fn json_keeps_its_meaning_without_control_characters(value in "[\\x00-\\u{a0}]{0,20}") {
+            let text = escaped_lines(&format!("{:#}", serde_json::json!([value])));
+            prop_assert!(!text.contains(|c: char| c.is_control() && c != '\n'));
+            prop_assert_eq!(serde_json::from_str::<[String; 1]>(&text).unwrap(), [value]);
+        }
+
         #[test]
         fn a_series_reads_back_as_its_selector(
             metric in "[a:=+1.\"\\\\\nä]{1,4}",

@@ -103,7 +103,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     let rows = rows(response.data);
     let unknown = text("tenant").filter(|tenant| rows.is_empty() && is_unknown(arguments, tenant));
     print(&match text("output").as_deref() {
-        Some("json") => body.lines().map(|line| notation::escaped(line) + "\n").collect(),
+        Some("json") => format!("{}\n", body.trim_end()),
         Some("csv") => csv(rows),
         _ => table(rows),
     })?;

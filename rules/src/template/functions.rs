@@ -18,6 +18,8 @@ pub(super) const SHOW: &str = "#show";
 
 /// Most arguments of a function that prints.
 const PRINTED_MAX: usize = 64;
+/// The engine adds a few digits to a precision, and `format!` panics on one over 65,535.
+const WIDTH_MAX: usize = 65_000;
 /// Deepest value that `args` may make.
 const DEPTH_MAX: usize = 8;
 /// Most patterns that stay compiled during an evaluation, and most bytes of each.
@@ -173,6 +175,9 @@ fn printf_bytes(format: &str, bytes: usize, args: &[Value]) -> usize {
         let given = given.filter_map(Value::as_int);
         let given = given.map(|width| width.unsigned_abs().min(u32::MAX.into()) as usize);
         let width = widths.sum::<usize>() + given.sum::<usize>();
+        if width > WIDTH_MAX {
+            return usize::MAX;
+        }
         // A width holds for each item of a list, and an index can repeat an argument.
         let has_items = args.iter().any(|arg| matches!(arg, Value::List(_) | Value::Map(_)));
         total = total.saturating_add(width.saturating_mul(if has_items { bytes } else { 1 }));

@@ -107,6 +107,9 @@ fn a_template_that_fails_or_goes_too_far_gives_its_error_as_text() {
         ("{{ range 9999 }}0123456789{{ end }}", "65536 bytes"),
         (r#"{{ $x := "a" }}{{ range 99 }}{{ $x = print $x $x }}{{ end }}"#, "65536 bytes"),
         (r#"{{ printf "%999999s%999999s" "" "" }}"#, "65536 bytes"),
+        (r#"{{ printf "%.65535e" 1.5 }}"#, "65536 bytes"),
+        (r#"{{ printf "%.65535g" 0.001 }}"#, "65536 bytes"),
+        (r#"{{ printf "%.*e" 70000 1.5 }}"#, "65536 bytes"),
         (r#"{{ printf "%*s" 999999 "" }}"#, "65536 bytes"),
         ("{{ $x := 1 }}{{ range 99 }}{{ $x = args $x $x }}{{ end }}", "nested too deeply"),
         (

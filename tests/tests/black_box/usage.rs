@@ -431,3 +431,32 @@ fn the_lines_of_a_preview_drop_exactly_its_series_and_bad_input_is_refused() {
         assert!(!output.status.success() && said.contains(error), "{flags}: {said}");
     }
 }
+
+#[test]
+fn no_command_prints_the_control_characters_of_a_tenant() {
+    let folder = tempfile::tempdir().unwrap();
+    let path = folder.path().join("rules.yml");
+    std::fs::write(&path, r#"groups: [{name: "g\u009b", rules: [{alert: A, expr: x}]}]"#).unwrap();
+    let cluster = ClusterPlan::of(1).flag(&format!("--rule-file=a={}", path.display())).start();
+    let node = &cluster.nodes[0];
+    let long = "\u{1}".repeat(4_000);
+    let labels = [("__name__", "x"), ("a", &long), ("b", &long), ("c", &long), ("d", "\u{9b}")];
+    let series = [(write::labels(&labels), vec![(now_ms(), 1.0)])];
+    assert_eq!(write::write(node.at.write, Some("a"), &series).unwrap().status, 204);
+    for arguments in [
+        &["rules", "ls", "-o", "json"][..],
+        &["query", "x{d='\u{9b}'}"],
+        &["query", "x", "-o", "json"],
+        &["queries", "top", "-o", "json"],
+        &["usage", "--tenant=a", "--by=d", "-o", "json"],
+        &["usage", "--tenant=a", "-o", "csv"],
+    ] {
+        let text = wait_for("an escaped character", Duration::from_secs(30), || {
+            let output = node.ask(arguments);
+            let text = String::from_utf8_lossy(&output.stdout).into_owned();
+            assert!(!text.contains(|c: char| c.is_control() && c != '\n'), "{arguments:?}");
+            if text.contains(r"\u009b") { Ok(text) } else { Err(format!("{output:?}")) }
+        });
+        assert!(!arguments.contains(&"json") || serde_json::from_str::<Value>(&text).is_ok());
+    }
+}
