@@ -12,6 +12,10 @@ use serde::{Deserialize, Serialize};
 
 /// [`Shares::even`] of a node that has the evenly split half for itself.
 pub const EVEN_PARTS: u64 = 1_000_000;
+/// A burst has used up a limit once it has taken so many shares in a row.
+const BURST_SHARES: usize = 4;
+/// With each heartbeat, [`Share::headroom`] falls by one of so many parts.
+const HEADROOM_PARTS: u64 = 128;
 
 /// What a node may use of all limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,8 +31,12 @@ pub struct Shares {
 pub struct Share {
     /// The node may use so much.
     pub amount: u64,
-    /// Whether the cluster uses the whole limit: no node gets a larger share for now.
+    /// Whether the cluster uses the whole limit, or a burst has taken nearly all that was left. A
+    /// larger share is then not worth a wait.
     pub is_used_up: bool,
+    /// The most that was left of the limit lately.
+    #[serde(default)]
+    pub headroom: u64,
 }
 
 /// What a node needs of a limit.
@@ -103,6 +111,11 @@ impl Sharer {
         self.claims.held.even.max(sent)
     }
 
+    fn headroom(&self, key: &str) -> u64 {
+        let shares = self.sent.as_ref().unwrap_or(&self.claims.held);
+        shares.by_need.get(key).map_or(0, |share| share.headroom)
+    }
+
     fn part(&self, key: &str, limit: u64) -> Part {
         let sent = self.sent.as_ref().map_or(0, |sent| sent.of(key, limit));
         let held = self.claims.held.of(key, limit).max(sent);
@@ -120,7 +133,7 @@ impl Sharer {
 pub fn divide_all(sharers: &BTreeMap<NodeId, Sharer>) -> BTreeMap<NodeId, Shares> {
     let parts =
         sharers.values().map(|sharer| Part { used: 0, wanted: EVEN_PARTS, held: sharer.even() });
-    let even = divide(EVEN_PARTS, 1, &parts.collect::<Vec<_>>());
+    let even = divide(EVEN_PARTS, 1, 0, &parts.collect::<Vec<_>>());
     let mut next: BTreeMap<NodeId, Shares> = BTreeMap::new();
     for (id, share) in sharers.keys().zip(even) {
         next.insert(*id, Shares { even: share.amount, by_need: BTreeMap::new() });
@@ -143,7 +156,10 @@ pub fn divide_all(sharers: &BTreeMap<NodeId, Sharer>) -> BTreeMap<NodeId, Shares
         if is_even_enough {
             continue;
         }
-        for (shares, share) in next.values_mut().zip(divide(limit, copies, &parts)) {
+        let headroom = sharers.values().map(|sharer| sharer.headroom(key));
+        // The lowest counts, because that of a node which gets no lease stands still.
+        let headroom = headroom.filter(|headroom| *headroom > 0).min().unwrap_or(0);
+        for (shares, share) in next.values_mut().zip(divide(limit, copies, headroom, &parts)) {
             shares.by_need.insert(key.clone(), share);
         }
     }
@@ -152,9 +168,11 @@ pub fn divide_all(sharers: &BTreeMap<NodeId, Sharer>) -> BTreeMap<NodeId, Shares
 
 /// Divides a limit by need. Each node keeps what it uses. The rest is shared out so that the node
 /// that gets least gets as much as possible, but nobody more than it wants.
-fn divide(limit: u64, copies: u64, parts: &[Part]) -> Vec<Share> {
+fn divide(limit: u64, copies: u64, headroom: u64, parts: &[Part]) -> Vec<Share> {
     let used = parts.iter().fold(0, |sum: u64, part| sum.saturating_add(part.used));
-    let room = limit.saturating_sub(used) / copies.max(1);
+    let rest = limit.saturating_sub(used);
+    let room = rest / copies.max(1);
+    let headroom = (headroom - headroom.div_ceil(HEADROOM_PARTS)).clamp(rest, limit);
     let mut order: Vec<usize> = (0..parts.len()).collect();
     order.sort_by_key(|index| parts[*index].wanted.saturating_sub(parts[*index].used));
     let mut goals = vec![0; parts.len()];
@@ -168,14 +186,21 @@ fn divide(limit: u64, copies: u64, parts: &[Part]) -> Vec<Share> {
     let unused = parts.iter().fold(0, |sum: u64, part| sum.saturating_add(part.held - part.used));
     let mut free = room.saturating_sub(unused);
     let wanting = parts.iter().filter(|part| part.wanted > part.used).count() as u64;
+    // The last few are not worth a wait: each node that wants more must be able to get some.
+    let is_used_up = room < wanting.max(1) || rest <= left_by_burst(headroom, copies);
     let mut shares = Vec::with_capacity(parts.len());
     for (part, goal) in parts.iter().zip(goals) {
         let amount = goal.min(part.held.saturating_add(free));
         free -= amount.saturating_sub(part.held);
-        // The last few are not worth a wait: each node that wants more must be able to get some.
-        shares.push(Share { amount, is_used_up: room < wanting.max(1) });
+        shares.push(Share { amount, is_used_up, headroom });
     }
     shares
+}
+
+/// Shares leave room for copies, but all owners spend theirs on the same series. So a burst gets
+/// only a fraction of the rest with each share, and would wait dozens of times for all of it.
+fn left_by_burst(headroom: u64, copies: u64) -> u64 {
+    (0..BURST_SHARES).fold(headroom, |rest, _| rest - rest.div_ceil(copies.max(1)))
 }
 
 #[cfg(test)]

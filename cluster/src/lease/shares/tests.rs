@@ -25,7 +25,7 @@ fn a_limit_is_divided_by_need_and_a_share_grows_only_by_what_is_free() {
     for (limit, copies, parts, expected, is_used_up) in table {
         let parts = parts.into_iter().map(|(used, wanted, held)| Part { used, wanted, held });
         let parts: Vec<Part> = parts.collect();
-        let shares = divide(limit, copies, &parts);
+        let shares = divide(limit, copies, 0, &parts);
         let amounts: Vec<u64> = shares.iter().map(|share| share.amount).collect();
         assert_eq!(amounts, expected, "{limit} for {parts:?}");
         assert!(shares.iter().all(|share| share.is_used_up == is_used_up), "{limit}, {parts:?}");
@@ -108,7 +108,7 @@ fn a_node_may_go_by_shares_that_it_has_not_confirmed() {
     nodes.round(&[1, 2]);
     nodes.want(1, 1_000);
     nodes.want(2, 0);
-    let share = Share { amount: 400, is_used_up: false };
+    let share = Share { amount: 400, is_used_up: false, headroom: 0 };
     let sent = Shares { even: EVEN_PARTS / 2, by_need: [("k".to_owned(), share)].into() };
     nodes.sharers.get_mut(&NodeId(2)).unwrap().sent = Some(sent);
     assert_eq!(nodes.round(&[1])[0], 600);
@@ -121,4 +121,42 @@ fn a_new_node_gets_an_even_part_once_the_others_hold_less() {
     nodes.sharers.insert(NodeId(3), Sharer::default());
     assert_eq!(nodes.round(&[1, 2, 3]), [199, 199, 0]);
     assert_eq!(nodes.round(&[1, 2, 3]), [199, 199, 200]);
+}
+
+/// One heartbeat after all owners have spent their shares on the same series, as in a burst.
+/// Returns the series of each node, and whether the limit is used up.
+fn spend_shares(nodes: &mut Nodes, copies: u64) -> (u64, bool) {
+    let mut spent = (0, false);
+    for sharer in nodes.sharers.values_mut() {
+        spent.0 = sharer.claims.held.of("k", nodes.limit);
+        let need = Need { limit: nodes.limit, copies, used: spent.0, wanted: nodes.limit };
+        sharer.claims.needs.insert("k".to_owned(), need);
+    }
+    nodes.round(&[1, 2, 3]);
+    spent.1 = nodes.sharers[&NodeId(1)].claims.held.by_need["k"].is_used_up;
+    spent
+}
+
+#[test]
+fn a_burst_uses_up_a_limit_of_any_size_with_a_few_shares() {
+    for (copies, percent) in [(1, 99), (2, 98), (3, 93)] {
+        for limit in [10_000, 100_000_000] {
+            let mut nodes = Nodes::new(3, limit);
+            nodes.round(&[1, 2, 3]);
+            let mut rounds = (0..=BURST_SHARES + 1).map(|_| spend_shares(&mut nodes, copies));
+            let (used, _) = rounds.find(|(_, is_used_up)| *is_used_up).expect("it is used up");
+            assert!(3 * used * 100 >= limit * percent, "{used} of {limit} with {copies} copies");
+        }
+    }
+}
+
+#[test]
+fn what_a_burst_has_left_is_worth_a_wait_again_later() {
+    let mut nodes = Nodes::new(3, 1_000_000);
+    nodes.round(&[1, 2, 3]);
+    while !spend_shares(&mut nodes, 2).1 {}
+    for _ in 0..300 {
+        nodes.round(&[1, 2, 3]);
+    }
+    assert!(!spend_shares(&mut nodes, 2).1);
 }
