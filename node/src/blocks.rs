@@ -105,6 +105,8 @@ pub struct Blocks {
     pub(crate) retention_ms: i64,
     /// Whether the node had never been in a cluster when this process started.
     is_new: bool,
+    /// Whether the disk's `kept_since_ms` is only a guess, because the bucket was not listed then.
+    is_kept_since_guessed: Mutex<bool>,
 }
 
 impl Blocks {
@@ -180,6 +182,7 @@ impl Blocks {
             delete_delay: config.compact.delete_delay,
             retention_ms: retention_ms(config),
             is_new: newest_ms.is_none() && cluster.is_new(),
+            is_kept_since_guessed: Mutex::new(false),
         }))
     }
 

@@ -183,14 +183,26 @@ impl Blocks {
     }
 
     /// Records that this disk lacks samples up to `last_ms`. The first call also records what the
-    /// disk lacked from the start.
+    /// disk lacked from the start, or a guess until the bucket is listed.
     pub fn record_kept_since(&self, last_ms: Option<i64>, now_ms: i64) -> Result<(), StorageError> {
-        let is_first = self.local.kept_since_ms() == i64::MAX;
-        let first_ms = is_first.then(|| match self.history(now_ms) {
-            History::Until(until_ms) => until_ms.min(now_ms),
+        let mut is_guessed = self.is_kept_since_guessed.lock();
+        let kept_ms = self.local.kept_since_ms();
+        if kept_ms != i64::MAX && !*is_guessed {
+            return last_ms.map_or(Ok(()), |since_ms| self.local.keep_since(since_ms));
+        }
+        let history = self.history(now_ms);
+        let first_ms = match history {
+            History::Until(until_ms) => until_ms.min(kept_ms).min(now_ms),
+            _ if *is_guessed => kept_ms,
             History::Awaited | History::Unknown => self.joined_since_ms().unwrap_or(now_ms),
-        });
-        last_ms.max(first_ms).map_or(Ok(()), |since_ms| self.local.keep_since(since_ms))
+        };
+        let since_ms = first_ms.max(last_ms.unwrap_or(i64::MIN));
+        if since_ms != kept_ms {
+            self.local.set_kept_since(since_ms)?;
+        }
+        // A later list may correct the guess, but not once the disk has lost samples.
+        *is_guessed = last_ms.is_none() && !matches!(history, History::Until(_));
+        Ok(())
     }
 
     /// What the bucket had before this node founded its cluster.

@@ -277,10 +277,15 @@ impl LocalBlocks {
         if known.is_some_and(|known| known >= time_ms) {
             return Ok(());
         }
+        self.set_kept_since(time_ms)
+    }
+
+    /// Like [`LocalBlocks::keep_since`], but also replaces a later time that was only a guess.
+    pub fn set_kept_since(&self, time_ms: i64) -> Result<(), StorageError> {
         self.kept_since.write(time_ms)?;
         let mut state = self.state.lock();
         state.kept_since_ms = Some(time_ms);
-        // Reads now take more blocks from the bucket, and those may reach far beyond this time.
+        // Reads now take other blocks from the bucket, and those may reach far beyond this time.
         state.metas.changes.add_everything();
         Ok(())
     }

@@ -52,10 +52,12 @@ impl Listing {
         self.arrivals.strays_until_ms
     }
 
-    /// The end of the last block that may have samples of nodes, whether it is there or not.
-    pub fn samples_of_nodes_until_ms(&self) -> Option<i64> {
+    /// The end of the last block that may have samples of former nodes, whether it is there or not.
+    pub fn samples_of_others_until_ms(&self, is_member: impl Fn(NodeId) -> bool) -> Option<i64> {
         let vanished = self.vanished.blocks.iter().map(|gone| &gone.block);
         let all = self.blocks.values().map(|block| block.as_ref()).chain(vanished);
+        let is_upload = |it: &ListedBlock| it.node.is_some_and(|id| is_member(NodeId(id)));
+        let all = all.filter(|it| it.is_merged() || !is_upload(it));
         all.filter(|it| it.has_only_samples_of_nodes() || !it.has_meta).map(|it| it.max_time).max()
     }
 

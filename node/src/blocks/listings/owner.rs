@@ -73,8 +73,8 @@ fn owned_by(owner: &str) -> String {
         "the bucket cannot be used: it belongs to the cluster {owner}. If all nodes of that one \
          are gone for good, `granary cluster restore {owner}` brings back its history, rules, \
          routes and settings. `granary bucket claim {owner}` brings back only its history, and \
-         accepts the loss of the samples that it had not uploaded. To run beside it, set a `prefix` \
-         in --objstore.config"
+         accepts the loss of the samples that it had not uploaded. To run beside it, set a \
+         `prefix` in --objstore.config"
     )
 }
 

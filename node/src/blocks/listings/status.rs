@@ -44,13 +44,16 @@ impl Listings {
     /// The history by the current list. Samples that arrive later count as strays or imports.
     pub(in crate::blocks) fn history(&self, now_ms: i64) -> History {
         // A node without a list knows of imports only through the cluster's state.
-        let agreed = self.cluster.state().imports().map_or(0, |imports| imports.digest);
+        let state = self.cluster.state();
+        let agreed = state.imports().map_or(0, |imports| imports.digest);
         let is_listed = self.has_list() && self.index.digests().1.imports == agreed;
         let waited = self.passed(Some(*self.started_ms.get_or_init(|| now_ms)));
         if self.known.borrow().error.is_some() || self.why_shared().is_some() {
             History::Unknown
         } else if is_listed {
-            History::Until(self.index.listing().samples_of_nodes_until_ms().unwrap_or(i64::MIN))
+            let is_member = |node| state.members.contains_key(&node);
+            let until_ms = self.index.listing().samples_of_others_until_ms(is_member);
+            History::Until(until_ms.unwrap_or(i64::MIN))
         } else if waited < FIRST_LIST {
             History::Awaited
         } else {
