@@ -310,7 +310,7 @@ async fn reads_by_two_lists_of_the_bucket_are_not_added_up() {
         sources.bucket_until_ms.store(50, std::sync::atomic::Ordering::Relaxed);
         let fanout = fakes::fanout(sources, 1 << 20);
         fetch(&fanout, times(0, 999)).await.unwrap();
-        let all = BucketShare { from_ms: i64::MIN, until_ms: kept_since_ms };
+        let all = BucketShare { from_ms: i64::MIN, until_ms: kept_since_ms, has_others: true };
         assert_eq!(bucket.shares.lock().last(), Some(&all));
         assert_eq!(bucket.asked.lock().last().unwrap(), "except ");
     }

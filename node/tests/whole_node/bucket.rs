@@ -187,7 +187,7 @@ fn merged_from(folder: &Path, block: Ulid, sources: Vec<String>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn blocks_that_were_merged_or_expired_in_the_bucket_are_not_uploaded_again() {
+async fn a_block_that_was_merged_is_not_uploaded_again_but_one_that_vanished_is() {
     // The node's own jobs would add downsampled blocks at any moment.
     let directories = Directories { compact: CompactMode::Off, ..Directories::new("tenant_id") };
     [1, 2, 3].iter().for_each(|number| write(&directories.disk(), *number));
@@ -200,12 +200,12 @@ async fn blocks_that_were_merged_or_expired_in_the_bucket_are_not_uploaded_again
     wait_for(&metrics, |text| text.contains("\ngranary_bucket_blocks 2\n")).await;
     node.stop(Duration::from_secs(5)).await;
 
-    // It is the oldest. Any other block that vanishes is a loss, which the node would repair.
+    // No retention explains the loss, even of the oldest block.
     std::fs::remove_dir_all(directories.bucket().join(ulid(1).to_string())).expect("it was there");
     write(&directories.disk(), 4);
     let node = directories.start().await;
     wait_uploaded(&node).await;
-    assert_eq!(directories.uploaded(), names(&[4, 8]));
+    assert_eq!(directories.uploaded(), names(&[1, 4, 8]));
     node.stop(Duration::from_secs(5)).await;
 }
 

@@ -127,14 +127,15 @@ impl Completeness {
     }
 }
 
-/// A subset of the bucket's blocks: the blocks that begin in `from_ms..until_ms`. Blocks that may
-/// have samples which are on no node's disk belong to the share that begins at `i64::MIN`.
+/// A subset of the bucket's blocks: those of the nodes that begin in `from_ms..until_ms`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BucketShare {
     /// First time, milliseconds since the Unix epoch.
     pub from_ms: i64,
     /// End, exclusive.
     pub until_ms: i64,
+    /// Whether it also has all blocks with samples that may be on no node's disk.
+    pub has_others: bool,
 }
 
 impl BucketShare {
@@ -142,7 +143,7 @@ impl BucketShare {
     /// A read of later times needs no block of the nodes, not even one that reaches into its range.
     pub(crate) fn needed(start_ms: i64, kept_since_ms: i64) -> BucketShare {
         let until_ms = if start_ms < kept_since_ms { kept_since_ms } else { i64::MIN };
-        BucketShare { from_ms: i64::MIN, until_ms }
+        BucketShare { from_ms: i64::MIN, until_ms, has_others: true }
     }
 
     /// Whether a block belongs to this share.
@@ -150,7 +151,7 @@ impl BucketShare {
         if block.was_on_nodes() {
             (self.from_ms..self.until_ms).contains(&block.min_time)
         } else {
-            self.from_ms == i64::MIN
+            self.has_others
         }
     }
 }

@@ -135,7 +135,8 @@ impl<'c> ReplicaSet<'c> {
             // not depend on earlier queries.
             let mut asks_anew = needed_ms < known_ms;
             if needed_ms > known_ms.max(times.start_ms) {
-                let rest = BucketShare { from_ms: known_ms, until_ms: needed_ms };
+                let rest =
+                    BucketShare { from_ms: known_ms, until_ms: needed_ms, has_others: false };
                 replies.push(self.stored(&bucket, rest).await);
                 asks_anew = self.bucket_version() != version;
             }
