@@ -194,13 +194,13 @@ pub(super) const QUERY: Section = Section {
         Setting {
             name: "query.omit-tenant-label",
             kind: Kind::Bool,
-            default: Computed("true, except for /federate", |_, _| Ok(())),
+            default: Unset,
             example: "false",
             help: "Leave the tenant label out of queries that read one tenant, and out of the \
                    series of default-tenant.",
-            more: "Series then have the labels that they were sent with, as in Prometheus and \
-                   Mimir. The StoreAPI always has the label. The parameter tenant_label overrides \
-                   this flag.",
+            more: "That is the default, except for /federate. Series then have the labels that \
+                   they were sent with, as in Prometheus and Mimir. The StoreAPI always has the \
+                   label. The parameter tenant_label overrides this flag.",
             hidden: false,
             set: |config, values| {
                 values.put(&mut config.omits_tenant_label, |text| switch(text).map(Some))
@@ -260,9 +260,9 @@ pub(super) const QUERY: Section = Section {
             kind: Kind::Bool,
             default: Text("false"),
             example: "true",
-            help: "Allow anyone to delete series if authentication is disabled.",
-            more: "With users in --http.config, this flag has no effect, and deleting requires \
-                   the delete permission.",
+            help: "Allow anyone to delete series and tenants if authentication is disabled.",
+            more: "With users in --http.config, this flag has no effect. Deleting series then \
+                   requires the delete permission, and deleting a tenant admin.",
             hidden: false,
             set: |config, values| values.put(&mut config.has_admin_api, switch),
             get: |config| vec![config.has_admin_api.to_string()],

@@ -1,5 +1,5 @@
-//! Decides which tenants a request names. Every route and protocol calls [`named_tenants`], and then
-//! obeys the result or refuses the request. See ADR 0076.
+//! Decides which tenants a request names. Every route and protocol calls [`named_tenants`], and
+//! then obeys the result or refuses the request. See ADR 0076.
 
 use std::collections::BTreeSet;
 
@@ -143,7 +143,7 @@ fn text_of(value: &HeaderValue) -> Option<&str> {
     value.to_str().ok()
 }
 
-/// Whether a request is limited to some tenants, or tries to be. It then sees nothing of the others.
+/// Whether a request is limited to some tenants, or tries to be.
 pub(crate) fn names_tenants(request: &HttpRequest, own: &str) -> bool {
     Named::of_request(request, own) != Ok(Named::default())
 }
@@ -218,7 +218,8 @@ mod tests {
             let Ok(found) = decide(&sent) else { return Ok(()) };
             for (_, value) in sent.iter().filter(|(_, value)| !value.is_empty()) {
                 let mut tenants = found.trim_end_matches('!').split(' ');
-                prop_assert!(tenants.all(|it| !it.is_empty() && value.split('|').any(|own| own == it)));
+                let allowed = Vec::from_iter(value.split('|'));
+                prop_assert!(tenants.all(|it| !it.is_empty() && allowed.contains(&it)));
             }
         }
     }

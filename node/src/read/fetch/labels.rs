@@ -65,7 +65,8 @@ impl<S: Stage> ShownLabels<S> {
             }
         }
         found.parts.push(added);
-        found.retain(|name| !rules.is_replica(name));
+        found
+            .retain(|name| !rules.is_replica(name) && (rules.hides_tenant || name != tenant_label));
         found.parts.extend(has_labeled.then(|| [tenant_label.clone()].into()));
         Ok(found)
     }

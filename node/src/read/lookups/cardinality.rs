@@ -229,7 +229,7 @@ impl SeriesTally {
     ) -> Result<LabelCounts, ReadError> {
         let tenant_label = rules.tenant_label.as_str();
         let stored = self.pairs.iter().filter_map(|(pair, it)| Some((pair.iter().next()?, *it)));
-        // Queries show a stored label with that name under another one, unless they omit the tenant.
+        // Queries that add the tenant label show a stored one under another name.
         let stored = stored.filter(|((name, value), _)| {
             *name != tenant_label || rules.implied_tenant().is_some_and(|it| it.as_str() != *value)
         });
