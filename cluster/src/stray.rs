@@ -161,7 +161,8 @@ mod tests {
     }
 
     /// Each character is a round with five seeds. One of them is a rival (`r`), a friend (`f`) or
-    /// down (`-`), and in `o` the seeds are those of a joiner. Returns after which rounds the node may serve.
+    /// down (`-`), and in `o` the seeds are those of a joiner. Returns after which rounds the node
+    /// may serve.
     fn play(expect: Option<usize>, size: Size, rounds: &str) -> String {
         let mut check = SeedCheck::new(&["a".to_owned()], expect);
         assert_eq!(check.may_take_lease(size), size.nodes > 1 && expect <= Some(size.nodes));

@@ -117,8 +117,8 @@ impl Preview {
             format!(
                 "The claim takes it from cluster {}, last seen at {time}.\n\
                  That cluster can then no longer use it, and its deletions apply here too.\n\
-                 The samples that it had not uploaded are given up. To have queries fail for them,\n\
-                 run `granary cluster restore` instead.\n",
+                 The samples that it had not uploaded are given up. To have queries fail for\n\
+                 them, run `granary cluster restore` instead.\n",
                 printable(from)
             )
         });

@@ -88,7 +88,7 @@ fn row(condition: Condition) -> [Cell; Route::ALL.len()] {
         PendingCutoff =>      [B, B, B, O,  O, O,   O, O, O, B, O,   O, O, O, B, O, O, B, O],
         BlocksCutOff =>       [W, W, W, F,  F, W,   W, F, O, W, F,   W, W, W, W, W, W, W, O],
         AccessPolicy =>       [H, H, H, H,  H, H,   H, H, H, H, H,   H, H, H, H, H, H, H, H],
-        SentTenantLabel =>    [R, R, R, R,  O, O,   O, R, R, R, R,   R, R, R, R, R, R, R, R],
+        SentTenantLabel =>    [O, O, O, O,  O, O,   O, O, R, R, R,   O, O, O, O, R, R, R, R],
         NamesMetric =>        [C, C, C, C,  C, C,   O, C, C, C, C,   C, C, C, C, C, C, C, O],
         // A list of label names returns no metric.
         ReturnsMetric =>      [C, C, C, C,  C, C,   O, C, C, C, C,   C, O, C, C, O, C, C, O],

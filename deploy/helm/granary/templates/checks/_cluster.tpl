@@ -150,7 +150,7 @@ volume claim of each pod, delete the StatefulSet without its pods, and upgrade a
 {{- $copies := int .set.replicationFactor | toString -}}
 {{- $before := dig "annotations" "granary/replication-factor" $copies $old -}}
 {{- if ne $before $copies -}}
-  {{- include "granary.fail" (list `%s keeps %s copies, and replicationFactor applies only to a new hashring. Revert it, or run these commands and upgrade again:
+  {{- include "granary.fail" (list `%s keeps %s copies, and the chart does not change that by itself. Revert replicationFactor, or run these commands and upgrade again:
   %s ring set %s --replication-factor=%s %s
   %s granary/replication-factor=%s` .set.path $before $exec .set.hashring $copies $login $annotate $copies) -}}
 {{- else if and .root.Values.bucket.none (eq (dig "annotations" "granary/bucket" "" $old) "true") -}}

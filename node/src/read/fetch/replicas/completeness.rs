@@ -144,7 +144,7 @@ fn judge_loss(ring: &RingReplicas, times: TimeRange) -> Option<String> {
     let name = &ring.name;
     Some(format!(
         "hashring {name:?} lost data on the disks of {} before the bucket had all of it; \
-         `granary ring accept-loss {name}` ends this warning",
+         `granary ring accept-loss {name}` accepts the loss",
         nodes.join(", ")
     ))
 }
@@ -178,7 +178,7 @@ fn judge_ring(
     });
     let gone = BTreeSet::from_iter(damaged.chain(&ring.lost).copied());
     let remedy = if domains.count(gone) >= ring.ack_copies.max(1) {
-        format!("`granary ring accept-loss {}` ends this warning", ring.name)
+        format!("`granary ring accept-loss {}` accepts the loss", ring.name)
     } else if ring.nodes.iter().any(|node| !is_full(node) && view.live.contains(node)) {
         "some of them seem to be up, so look for a broken link or disk in `granary status`"
             .to_owned()
