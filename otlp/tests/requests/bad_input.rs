@@ -130,12 +130,12 @@ fn json_that_grows_is_charged() {
 fn an_attribute_over_a_limit_costs_target_info_only_that_label() {
     let long = Vec::from_iter((0..5).map(|n| json!({"key": format!("a{n}"), "value": text(4000)})));
     for (extra, labels) in [
-        (json!([{"key": "process.command_args", "value": text(5000)}]), 3),
-        (json!([{"key": "process.command_args", "value": text(300_000)}]), 3),
-        (json!([{"key": "k".repeat(2000), "value": text(1)}]), 3),
-        (json!([{"key": "...", "value": text(1)}]), 3),
-        (nested(9)["attributes"].clone(), 3),
-        (json!(long), 7),
+        (json!([{"key": "process.command_args", "value": text(5000)}]), 4),
+        (json!([{"key": "process.command_args", "value": text(300_000)}]), 4),
+        (json!([{"key": "k".repeat(2000), "value": text(1)}]), 4),
+        (json!([{"key": "...", "value": text(1)}]), 4),
+        (nested(9)["attributes"].clone(), 4),
+        (json!(long), 8),
         (numbered(90), 80),
         (numbered(1000), 80),
     ] {

@@ -64,7 +64,8 @@ impl Question {
         };
         let tenant = tenant.map(|tenant| format!("&tenant={tenant}")).unwrap_or_default();
         let partial = if is_strict { String::new() } else { format!("&{PARTIAL}") };
-        let mut request = Request::get(format!("/api/v1/{path}{tenant}{partial}&tenant_label=true"));
+        let mut request =
+            Request::get(format!("/api/v1/{path}{tenant}{partial}&tenant_label=true"));
         if matches!(self, Question::ServersForAlert) {
             request = request.header("FromAlert", "true");
         }
@@ -82,7 +83,8 @@ pub fn seconds(time_ms: i64) -> String {
 }
 
 impl Run {
-    /// Asks all nodes side by side, half of the time for a partial response. Returns the warnings and errors.
+    /// Asks all nodes side by side, half of the time for a partial response. Returns the warnings
+    /// and errors.
     pub(super) fn ask(&mut self, hosts: &[Arc<Host>], all: &[Question]) -> Result<Vec<String>> {
         self.ask_under(None, hosts, all)
     }

@@ -153,8 +153,9 @@ impl Node {
 
     /// The last flag of a name counts.
     fn config(&self) -> Config {
-        let mut flags =
-            vec!["--tsdb.path=/data".to_owned(), "--debug.heartbeat-period=2s".to_owned()];
+        let flags =
+            ["--tsdb.path=/data", "--debug.heartbeat-period=2s", "--web.enable-admin-api=true"];
+        let mut flags = Vec::from(flags.map(str::to_owned));
         if let Some(Bucket { name, .. }) = &self.bucket {
             let yaml = format!("{{type: FILESYSTEM, config: {{directory: /{name}}}}}");
             flags.push(format!("--objstore.config={yaml}"));

@@ -228,7 +228,8 @@ fn without_a_bucket_damage_is_shown_until_it_is_accepted_and_rules_go_on() {
     let since_s = now_ms() / 1000;
     wait_for("a new result of the rule that no alert reads", LIMIT, || {
         let newer = format!("unread > {since_s}");
-        let found = query::ask_by_get(node.at.http, "/api/v1/query", &[("query", newer)], &[])?;
+        let form = [("query", newer), ("partial_response", "true".to_owned())];
+        let found = query::ask_by_get(node.at.http, "/api/v1/query", &form, &[])?;
         if found.data["result"][0].is_null() { Err(found.data.to_string()) } else { Ok(()) }
     });
     for (command, text) in [(&["status"][..], "is damaged"), (&["ring", "show"], "damage took")] {

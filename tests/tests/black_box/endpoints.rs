@@ -77,7 +77,7 @@ fn clusters_that_name_each_other_see_each_series_once() {
         let values = ask(node, "label/job/values", &[("tenant", "us")]).unwrap();
         assert_eq!(values.complete().unwrap().data, json!(["us"]));
         let names = ask(node, "labels", &[("tenant", "a")]).unwrap();
-        assert_eq!(names.complete().unwrap().data, json!(["__name__", "region", "tenant_id"]));
+        assert_eq!(names.complete().unwrap().data, json!(["__name__", "region"]));
         ask(node, "metadata", &[]).unwrap().complete().unwrap();
         let form = [("query", "up"), ("start", "0"), ("end", "4000000000")];
         ask(node, "query_exemplars", &form).unwrap().complete().unwrap();

@@ -14,13 +14,15 @@ use tests::query::{self, Answer};
 use tests::seaweed::{SECRET_KEY, Seaweed};
 use tests::{Cluster, ClusterPlan, Node, parts, write};
 
+use crate::other_bucket::wait_for_whole_history;
+
 const LIMIT: Duration = Duration::from_secs(120);
 const GRAPHS: usize = 50;
 const DAY_MS: i64 = 24 * 3_600_000;
 /// The first has imported history, the second has blocks of the nodes, and the third has no blocks.
 const TENANTS: [&str; 3] = ["imported", "uploaded", "new"];
 const ALERT: &str =
-    "{name: g, interval: 2s, rules: [{alert: Live, expr: 'last_over_time(live[1d])'}]}";
+    "{name: g, interval: 5s, rules: [{alert: Live, expr: 'last_over_time(live[1d])'}]}";
 
 fn ask(at: SocketAddr, path: &str, form: &[(&str, String)]) -> Result<Answer, String> {
     let strict = [("partial_response", "false".to_owned()), ("timeout", "40s".to_owned())];
@@ -119,6 +121,7 @@ fn queries_and_alerts_of_recent_samples_go_on_beside_graphs_that_need_a_hanging_
             let blocks = node.status()?["bucket"]["blocks"].as_u64();
             (blocks >= Some(3)).then_some(()).ok_or(format!("{blocks:?}"))
         });
+        wait_for_whole_history(node);
     }
 
     s3.process.signal(libc::SIGSTOP);

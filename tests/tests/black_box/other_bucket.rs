@@ -52,7 +52,16 @@ fn upload_old_samples(cluster: &Cluster) {
             let shown = node.ask_json(&["bucket", "show"]);
             if shown["bucket"]["blocks"] == 3 { Ok(()) } else { Err(shown.to_string()) }
         });
+        wait_for_whole_history(node);
     }
+}
+
+/// Waits until a new node knows that the bucket has no samples of earlier nodes.
+pub(crate) fn wait_for_whole_history(node: &Node) {
+    wait_for("the node to need no blocks of others", LIMIT, || {
+        let kept_since_ms = node.status()?["blocks"]["kept_since_ms"].as_i64();
+        (kept_since_ms == Some(0)).then_some(()).ok_or(format!("{kept_since_ms:?}"))
+    });
 }
 
 fn restart_on(node: &mut Node, bucket: &Path) {

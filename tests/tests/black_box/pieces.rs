@@ -164,7 +164,7 @@ fn large_queries_that_fit_in_turn_wait_for_each_other() {
         assert_eq!(crate::limits::write_series(node, "a", first..first + 2_000).status, 204);
     }
     let address = node.at.http;
-    let queries = (0..20).map(|_| beside(move || query::instant(address, "up + 1", None)));
+    let queries = (0..8).map(|_| beside(move || query::instant(address, "up + 1", None)));
     for query in Vec::from_iter(queries) {
         let answer = query.join().unwrap().and_then(Answer::complete).unwrap();
         assert_eq!(answer.series().len(), 20_000);

@@ -1,4 +1,4 @@
-//! Connections that never send all of their body do not use up the memory budget of others.
+//! Connections that announce a body and never send all of it do not use up others' memory budget.
 
 use std::io::Write;
 use std::net::TcpStream;

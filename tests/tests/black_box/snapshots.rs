@@ -229,8 +229,9 @@ fn a_snapshot_that_is_copied_over_an_older_one_brings_no_deleted_tenant_back() {
 
     let (restored, missing) = restore(&both, &report, &[]);
     assert!(missing.contains("the damaged block"), "{missing}");
-    let shown =
-        query::instant(restored.nodes[0].at.http, r#"{__name__=~".+",tenant_id="a"}"#, None);
+    let form = [("query", r#"{__name__=~".+",tenant_id="a"}"#.to_owned())];
+    let path = "/api/v1/query?partial_response=true";
+    let shown = query::ask(restored.nodes[0].at.http, path, &form, &[]);
     assert_eq!(Vec::from_iter(shown.unwrap().by_label("__name__").keys()), ["new"]);
 }
 

@@ -1,3 +1,5 @@
+//! Tests of the copies and the endpoints that members ask for.
+
 use proto::{ClusterId, Incarnation};
 
 use super::*;

@@ -181,8 +181,8 @@ fn a_single_node_that_has_grown_to_three_loses_its_disk_and_no_later_sample() {
 fn a_node_that_lacks_the_endpoint_of_the_others_counts_it_as_down() {
     simulate(|| {
         let mut nodes = cluster::<3>(&[]);
-        let store = format!("a={}:1", nodes[0].host.name);
-        nodes[..2].iter().for_each(|node| node.host.add_endpoint(store.clone()));
+        let store = format!("--endpoint=a={}:1", nodes[0].host.name);
+        nodes[..2].iter_mut().for_each(|node| node.flags.push(store.clone()));
         nodes.iter_mut().for_each(Node::start);
         write_aged(&nodes[2], 0);
         wait_for("the node to name the flag", || match count(&nodes[2], r#"tenant_id="a""#) {

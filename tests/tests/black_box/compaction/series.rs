@@ -129,7 +129,7 @@ fn a_label_value_leaves_head_journal_caches_and_blocks_of_all_resolutions() {
     let ca = format!("http_config: {{tls_config: {{ca_file: {:?}}}}}", minio.ca_file);
     let yaml =
         minio.yaml(&format!("access_key: {ACCESS_KEY}, secret_key: {SECRET_KEY}, {ca}"), "data");
-    let plan = plan(3).objstore(&yaml).flag("--tsdb.retention=0d").flag("--web.enable-admin-api");
+    let plan = plan(3).objstore(&yaml).flag("--tsdb.retention=1d").flag("--web.enable-admin-api");
     let mut cluster = plan.flag("--receive.replication-factor=2").start();
     let (history, untouched) = (History::new("a", 2, 2), History::new("a", 3, 2));
     let mut request = RequestWriter::default();

@@ -132,7 +132,7 @@ fn federation_carries_native_histograms_in_protobuf_and_custom_buckets_in_both_f
         assert_eq!(buckets, ["+Inf:6", "0.5:1", "1.5:1", "2.5:4"]);
     }
     let [found, expected] = [by_protobuf.address, node.at.http].map(|http| {
-        let mut result = result_of(http, r#"h{job!="c"}"#, time_ms, &[]);
+        let mut result = result_of(http, r#"h{job!="c"}"#, time_ms, &[("tenant_label", "true")]);
         result.sort_by_key(|series| series["metric"].to_string());
         result
     });

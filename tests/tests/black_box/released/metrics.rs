@@ -44,8 +44,8 @@ fn scrape_after_work(node: &Node) -> Result<String, String> {
     }
     let form = [("query", "sum_over_time(up[1h:1s])".to_owned())];
     query::ask(node.at.http, "/api/v1/query", &form, &[(write::TENANT_HEADER, "a")])?;
-    let range = "/api/v1/query_range?query=up&start=0&end=60&step=60&tenant=a";
-    http::get(node.at.http, range)?;
+    let range = "/api/v1/query_range?query=up&start=0&end=60&step=60";
+    query::ask(node.at.http, range, &[], &[(write::TENANT_HEADER, "a")])?;
     Ok(http::get(node.at.http, "/metrics")?.body)
 }
 

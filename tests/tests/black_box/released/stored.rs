@@ -115,11 +115,9 @@ fn a_new_cluster_reads_a_bucket_whole() {
         recorded.form[0].1 = recorded.form[0].1.replace('{', "{place!='all',");
         recorded.series.retain(|series| series.labels["place"].contains("bucket"));
         let mut upgraded = UpgradedNode::unpack(&release, &["bucket"]);
-        // The first release did not mark a bucket as its own. Since 0.3 a directory is private.
+        // The first release did not mark a bucket as its own.
         let owners = std::fs::read_dir(upgraded.folder.path().join("bucket/granary"));
-        let mut owners = owners.into_iter().flatten().flatten();
-        let owner = owners.find(|entry| !entry.path().join("private.json").exists());
-        let owner = owner.map(|entry| entry.file_name());
+        let owner = owners.into_iter().flatten().flatten().next().map(|entry| entry.file_name());
         upgraded.start(&["--sync-block-duration=1s"]);
         if let Some(owner) = owner {
             wait_for("the claim of the bucket", LIMIT, || {

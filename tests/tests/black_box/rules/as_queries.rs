@@ -1,4 +1,4 @@
-//! A team's queries give what Prometheus gives, also where they join recorded and aggregated series.
+//! A team's queries give what Prometheus gives, also where they join raw and summed series.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,10 +13,19 @@ use tests::samples::Written;
 use tests::{ClusterPlan, parts, write};
 
 use super::*;
+use crate::users::digest_of;
 
-const USERS: &str = "users:\n\
-    - {name: team, token: team, tenants: [team], permissions: [read, write]}\n\
-    - {name: rules, token: rules, tenants: [default-tenant], permissions: [read]}\n";
+/// Each user's token is its name.
+fn users() -> String {
+    let each = [("team", "team"), ("rules", "default-tenant")].map(|(name, tenant)| {
+        format!(
+            "- {{username: {name}, bearer_token_sha256: '{}', tenants: [{tenant}], \
+             permissions: [read, write]}}\n",
+            digest_of(name)
+        )
+    });
+    format!("users:\n{}", each.concat())
+}
 
 fn selectors_in(expr: &Expr, all: &mut Vec<Vec<Matcher>>) {
     if let ExprKind::Selector(selector) | ExprKind::Range { selector, .. } = &expr.kind {
@@ -62,12 +71,12 @@ fn the_rules_of_kube_prometheus_give_a_team_what_prometheus_gives() {
     let Some(files) = parts::data("KUBE_PROMETHEUS_DIR") else { return };
     let Some(program) = parts::program("prometheus3") else { return };
     let folder = tempfile::tempdir().unwrap();
-    let users = folder.path().join("users.yml");
-    std::fs::write(&users, USERS).unwrap();
+    let file = folder.path().join("users.yml");
+    std::fs::write(&file, users()).unwrap();
     let prometheus = Prometheus::receiver(&program, folder.path());
     // The node loads the files only to list their expressions.
     let plan = ClusterPlan::of(1).flag(&format!("--rule-file={}/*Rule.yaml", files.display()));
-    let cluster = plan.flag(&format!("--http.config={}", users.display())).start();
+    let cluster = plan.flag(&format!("--http.config={}", file.display())).start();
     let at = &cluster.nodes[0].at;
     let texts = wait_for("all rules", LIMIT, || {
         let listed =

@@ -193,7 +193,7 @@ impl User {
     /// Whether an answer shows a tenant; `None` if it may or may not.
     fn sees(&self, tenant: &str, kind: Kind, named: Option<&str>) -> Option<bool> {
         match kind {
-            _ if named.is_some_and(|named| named != tenant) => Some(false),
+            _ if kind != Kind::Own && named.is_some_and(|named| named != tenant) => Some(false),
             Kind::Data => Some(self.has(tenant)),
             Kind::Tenants => Some(self.has(tenant) || self.may("admin")),
             Kind::Queries | Kind::Change | Kind::Own => (!self.has(tenant)).then_some(false),

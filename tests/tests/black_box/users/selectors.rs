@@ -310,7 +310,9 @@ fn check_case(number: usize, nodes: usize, before: Option<PathBuf>) {
     let restricted = Reader { http: node.at.http, thanos, headers };
     let (part, thanos) = start(1, false, None);
     load(&part.nodes[0], &visible);
-    let oracle = Reader { http: part.nodes[0].at.http, thanos, headers: Vec::new() };
+    // The selectors of a proxy limit the request to their tenant.
+    let headers = Vec::from_iter(sent.first().map(|_| ("thanos-tenant", TENANT.to_owned())));
+    let oracle = Reader { http: part.nodes[0].at.http, thanos, headers };
 
     let [start, end] = [base_ms, base_ms + SPAN_MS].map(seconds);
     for path in SAME.iter().map(|path| format!("{path}&time={end}&start={start}&end={end}")) {

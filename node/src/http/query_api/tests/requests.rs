@@ -61,7 +61,7 @@ async fn downsampled_data_gets_an_info_that_stops_neither_strict_callers_nor_cac
     ] {
         let request = test::TestRequest::get().uri(&format!(
             "/api/v1/query?query={query}&time=600&max_source_resolution={resolution}\
-             &partial_response=false"
+             &partial_response={warns}"
         ));
         let response = test::call_service(&app, as_caller(request, Caller::anyone())).await;
         assert_eq!(response.headers().contains_key("Cache-Control"), warns, "{query}");

@@ -118,7 +118,12 @@ fn the_first_day_after_a_cutoff_has_its_whole_increase_in_downsampled_data() {
     // It waits if midnight is near.
     History::of_last_days("a", 1);
     let history = History::new("a", 2, 14);
-    let cluster = start(1, &file, |flags| replace_delay(flags, "1s"));
+    let cluster = start(1, &file, |flags| {
+        replace_delay(flags, "1s");
+        // Queries would read the raw samples on the disk.
+        flags.retain(|flag| !flag.starts_with("--tsdb.retention"));
+        flags.push("--tsdb.retention=1d".to_owned());
+    });
     let node = &cluster.nodes[0];
     send_counter(node, &history);
     let cutoff_ms = history.times_ms.start + 5 * DAY_MS;

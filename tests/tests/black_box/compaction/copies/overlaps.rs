@@ -170,7 +170,14 @@ fn downsampled_copies_are_joined_and_lost_raw_blocks_are_missed() {
         ("sum(pod)", start_ms + 179 * MINUTE_MS, "1"),
     ];
     assert_values(node, &table);
-    let late = ask(node, "count_over_time(late[1d])", end_ms, "1h").unwrap_err();
+    // Until the node has removed its raw copy, the result is exact.
+    let late = wait_for("the copies to conflict", LIMIT, || {
+        match ask(node, "count_over_time(late[1d])", end_ms, "1h") {
+            Ok(exact) => assert_eq!(exact.series()[0].points[0].1, "121"),
+            Err(error) => return Ok(error),
+        }
+        Err("it is exact".to_owned())
+    });
     assert!(late.contains("overlapping copies"), "{late}");
 
     for block in blocks(&cluster.bucket()).iter().filter(|block| block.resolution_ms() == 0) {
