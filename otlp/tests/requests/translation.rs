@@ -220,7 +220,7 @@ fn instance_of(resource: &str, promoted: &[&str]) -> String {
         let mut labels = series.split(['{', ' ']);
         labels.find_map(|label| label.strip_prefix("instance=\"")?.split('"').next())
     });
-    let instance = instances.next().unwrap();
+    let instance = instances.next().expect("a series");
     assert!(instances.all(|of_info| of_info == instance), "target_info cannot join: {found:?}");
     instance.unwrap_or_default().to_owned()
 }

@@ -81,7 +81,11 @@ pub(crate) struct ShownFlags(Value);
 impl ShownFlags {
     pub(crate) fn of(config: &Config) -> ShownFlags {
         let all = config.settings_to_show().into_iter();
-        ShownFlags(Value::from_iter(all.map(|(name, values)| (name, values.join(",")))))
+        let mut flags = Value::from_iter(all.map(|(name, values)| (name, values.join(","))));
+        // The key is promised, also while the flag is unset. It then says what queries do.
+        let omits_tenant_label = config.omits_tenant_label.unwrap_or(true);
+        flags["query.omit-tenant-label"] = omits_tenant_label.to_string().into();
+        ShownFlags(flags)
     }
 }
 
