@@ -7,13 +7,12 @@ use object_store::path::Path as ObjectPath;
 use proto::TenantName;
 use ulid::Ulid;
 
-use super::access::is_refused;
+use super::access::is_of_block;
 use super::index::BucketIndex;
 use super::listing::{Listing, Objects};
 use super::parse_object_path;
 use super::upload::{DELETION_MARK_FILE, fetch_meta};
 use crate::StorageError;
-use crate::block::damage::is_damage;
 use crate::block::{BlockMeta, ForeignBlocks, ForeignTenant, META_FILE, ReadOptions};
 use crate::objstore::Bucket;
 use crate::series::Selection;
@@ -111,8 +110,7 @@ async fn read(
         false => Err("its upload has not ended, or was given up".to_owned()),
         true => match fetch_meta(bucket.store().as_ref(), ulid).await {
             Ok(meta) => Ok(meta),
-            Err(error) if is_damage(&error) || !error.is_retryable() => Err(error.to_string()),
-            Err(error) if is_refused(bucket.store().as_ref(), ulid, &error).await => {
+            Err(error) if is_of_block(bucket.store().as_ref(), ulid, &error).await => {
                 Err(error.to_string())
             }
             Err(error) => return Err(error),

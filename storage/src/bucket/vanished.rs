@@ -253,10 +253,10 @@ mod tests {
         own.find_vanished(&listing([3, 4].map(block)), None);
         let mut next = listing([block(2)]);
         next.inherit_vanished(&[&listing([1, 2, 4].map(block)), &own], Some(7));
-        assert_eq!(days(&next), [1, 4]);
+        assert_eq!(days(&next), [1, 3, 4]);
         let mut later = listing([block(2)]);
         later.find_vanished(&next, Some(7));
-        assert_eq!(days(&later), [1, 4]);
+        assert_eq!(days(&later), [1, 3, 4]);
     }
 
     #[test]

@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use ulid::Ulid;
 
-use super::access::is_refused;
+use super::access::is_of_block;
 use super::deleted::erasure::JOB_FILE;
 use super::listing::{Objects, files_of};
 use super::pages::Pages;
 use super::upload::{DELETION_MARK_FILE, fetch_meta};
 use crate::StorageError;
-use crate::block::damage::is_damage;
 use crate::block::format::{CHUNKS_DIR, INDEX_FILE};
 use crate::block::verify::verify_file;
 use crate::block::{BlockMeta, META_FILE, is_tagged_as_import};
@@ -51,10 +50,7 @@ pub async fn verify_bucket(
         match verify_block(bucket, &pages, block, &sizes).await {
             Ok(meta) => metas.push(meta),
             Err(error) => {
-                let is_of_block = is_damage(&error)
-                    || !error.is_retryable()
-                    || is_refused(bucket.store().as_ref(), block, &error).await;
-                if !is_of_block {
+                if !is_of_block(bucket.store().as_ref(), block, &error).await {
                     return Err(error);
                 }
                 faults.push(Fault { block, what: error.to_string() });

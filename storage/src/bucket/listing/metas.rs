@@ -12,7 +12,7 @@ use ulid::Ulid;
 use super::{KnownLabels, ListedBlock, files_of};
 use crate::StorageError;
 use crate::block::{BlockMeta, META_FILE};
-use crate::bucket::access::{is_refusal, is_refused};
+use crate::bucket::access::{is_of_block, is_refusal, is_refused};
 use crate::bucket::marks::{
     NO_COMPACT_FILE, NO_DOWNSAMPLE_FILE, NoCompact, author_of, deletion_mark,
 };
@@ -162,14 +162,6 @@ async fn read_meta(
         }
         Err(error) => return Err(error),
     }))
-}
-
-/// Whether an error concerns only this block, and not the store.
-async fn is_of_block(store: &dyn ObjectStore, ulid: Ulid, error: &StorageError) -> bool {
-    !error.is_retryable()
-        || is_missing(error)
-        || is_error_status(error)
-        || is_refused(store, ulid, error).await
 }
 
 /// The list of some stores lags, and may have a block's meta before its other files.

@@ -200,9 +200,9 @@ fn index_of(store: &Store) -> BucketIndex {
 
 #[tokio::test]
 async fn a_list_that_fails_keeps_what_it_has_read_and_one_that_lags_damages_no_block() {
-    // No list gets through the 120 requests that it needs.
+    // No list gets through the 120 requests that it needs. A 400 would concern only its block.
     let store = Store::start(|seen| match seen.number % 110 {
-        100.. if !seen.line.contains("list-type") => Reply::of(400, ""),
+        100.. if !seen.line.contains("list-type") => Reply::of(405, ""),
         _ => blocks(seen),
     })
     .await;
