@@ -7,7 +7,7 @@ use crate::settings::Promotion;
 use crate::value::put_value;
 
 /// What an attribute says about a sender. `instance` has one value for each, in this order.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy)]
 enum Level {
     Environment,
     Cluster,
@@ -75,7 +75,7 @@ impl<'a> Origin<'a> {
         for ((key, level), value) in KEYS.into_iter().zip(self.values) {
             put_value(out, value.unwrap_or_default())?;
             if let Some(value) = value.filter(|_| !out.is_empty()) {
-                chosen[level as usize].get_or_insert((level, Attribute { key, value }));
+                chosen[level as usize].get_or_insert(Attribute { key, value });
             }
             out.clear();
         }
@@ -83,13 +83,7 @@ impl<'a> Origin<'a> {
             // A Collector may add its own host, which would split a pod's series among gateways.
             chosen[Level::Host as usize..=Level::HostId as usize].fill(None);
         }
-        // An operator who has promoted the name of the pod or host relies on that label.
-        let name = chosen[Level::Pod as usize..=Level::HostId as usize].iter().flatten().next();
-        let is_named = name.is_some_and(|(_, attribute)| promotion.takes(attribute.key));
-        for (level, attribute) in chosen.into_iter().flatten() {
-            if promotion.takes(attribute.key) || is_named && level < Level::Container {
-                continue;
-            }
+        for attribute in chosen.into_iter().flatten().filter(|it| !promotion.takes(it.key)) {
             if !out.is_empty() {
                 out.push(b'/');
             }

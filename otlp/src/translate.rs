@@ -161,6 +161,11 @@ impl<'a> Walk<'a, '_> {
                 self.target.offer(attribute, &limits, self.settings)?;
             }
         }
+        if !self.context.is_service {
+            // A derived `instance` need not be unique, and one duplicate would fail every join.
+            self.context.target.clear();
+            self.context.target.push(TEMPORALITY_LABEL, b"")?;
+        }
         if describes {
             let (names, bytes) = self.context.target.size();
             let names_max = limits.names_max.saturating_sub(names + 1);
@@ -220,6 +225,8 @@ struct Context {
     promoted: SharedLabels,
     /// `job` and `instance`, and an empty temporality, which keeps attributes from posing as it.
     target: SharedLabels,
+    /// Whether the resource has a `service.name` or a `service.instance.id`.
+    is_service: bool,
     scope: SharedLabels,
     /// All of them. The first point that needs them merges them, so that a body with millions of
     /// scopes and no points does not copy a large resource millions of times.
@@ -256,6 +263,7 @@ impl Context {
             self.text.push(b'/');
         }
         put_value(&mut self.text, name)?;
+        self.is_service |= !self.text.is_empty();
         if self.text.is_empty() { Ok(()) } else { self.target.push("job", &self.text) }
     }
 
@@ -267,6 +275,7 @@ impl Context {
     ) -> Result<(), Defect> {
         self.text.clear();
         put_value(&mut self.text, id.unwrap_or_default())?;
+        self.is_service = !self.text.is_empty();
         let mut rank = Rank::Override;
         if self.text.is_empty() {
             origin.put_instance(&mut self.text, &settings.promotion)?;

@@ -245,12 +245,21 @@ fn without_an_instance_id_the_place_of_a_sender_is_its_instance() {
         ("zone=north", &[], ""),
         (pod, &[], "eu/shop/p/app/1"),
         (pod, &["k8s.namespace.name", "host.name"], "eu/p/app/1"),
-        (pod, &["k8s.pod.name"], "app/1"),
-        ("host.name=h host.id=a1", &["host.name"], ""),
+        (pod, &["k8s.pod.name"], "eu/shop/app/1"),
+        ("host.name=h", &["host.name"], ""),
+        ("host.name=h host.id=a1", &["host.name"], "a1"),
         ("host.name=h process.pid=7", &["host.name"], "7"),
     ] {
         assert_eq!(instance_of(resource, promoted), expected, "{resource} {promoted:?}");
     }
+}
+
+#[test]
+fn only_a_service_gets_a_target_info_with_a_derived_instance() {
+    let deployment = [("k8s.namespace.name", "shop"), ("k8s.deployment.name", "cart")];
+    assert_eq!(service(&deployment, &[5], &Settings::default()).len(), 1);
+    let named = [&deployment[..], &[("service.name", "cart")]].concat();
+    assert!(service(&named, &[5], &Settings::default())[1].starts_with("target_info{"));
 }
 
 #[test]
