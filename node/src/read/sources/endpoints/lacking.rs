@@ -37,7 +37,11 @@ impl Endpoints {
     }
 
     pub(super) async fn keep_comparing(self: Arc<Endpoints>, file: Arc<EndpointsFile>) {
-        self.on_each_change(&file, |own| std::future::ready(self.compare(&own))).await;
+        self.on_each_change(&file, |own| {
+            self.compare(&own);
+            std::future::ready(())
+        })
+        .await;
     }
 
     /// Passes this node's endpoints to `act` now, and after they or the cluster state have changed.
