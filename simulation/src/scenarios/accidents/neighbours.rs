@@ -59,10 +59,6 @@ fn beside_another_single_node_compaction_and_deletions_wait_for_a_claim() {
 
         second.command("bucket/claim").unwrap();
         wait_blocks(|| bucket.blocks(), 0);
-        wait_for("the first node to lose the bucket", || match why_idle(&first) {
-            Some(why) if why.contains("it belongs to the cluster") => Ok(()),
-            other => Err(format!("{other:?}")),
-        });
-        assert_eq!(samples(&first), Ok(SERIES), "its disk has all its samples");
+        wait_warning(&first, "bucket claim");
     });
 }

@@ -270,7 +270,9 @@ fn a_restored_disk_keeps_what_was_written_after_a_deletion() {
         node.start();
         node.wait_log("this node has nothing left of deleted", 2);
         wait_for("all series", || {
-            let count = node.query("count(last_over_time(m[1h]))", None)?.by_label("").remove("");
+            // The old ID is still a member, and may have had the only copy of later samples.
+            let path = "/api/v1/query?query=count(last_over_time(m%5B1h%5D))&partial_response=true";
+            let count = tests::query::answer(node.get(path))?.by_label("").remove("");
             (count == Some(SERIES.to_string())).then_some(()).ok_or(format!("{count:?}"))
         });
         assert_ne!(node.id(), old_id);
