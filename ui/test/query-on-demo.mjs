@@ -265,8 +265,9 @@ const cases = {
     await press(page.getByRole('button', { name: /^http_requests_total/ }));
     await press(button(page, '404'));
     await press(button(page, '500'));
-    await page.getByRole('region', { name: 'tenant_id' }).getByText('cluster').waitFor();
-    assert.equal(await button(page, 'a').count(), 0, 'it shows only the chosen tenant');
+    await page.getByRole('region', { name: 'job' }).waitFor();
+    const tenants = page.getByRole('region', { name: 'tenant_id' });
+    assert.equal(await tenants.count(), 0, 'it reads only the chosen tenant');
     await review(page, 'labels');
     await press(button(page, 'Graph'));
     await page.locator('.chart canvas').waitFor();
