@@ -92,7 +92,7 @@ fn wait_for_local(node: &Node, written: &[Written], end: i64) {
     let query =
         format!("count_over_time({}{{tenant_id=\"{TENANT}\"}}[1h])", tests::samples::METRIC);
     wait_for("every sample that was kept", UPLOAD_LIMIT, || {
-        let answer = tests::query::instant(node.at.http, &query, Some(end))?;
+        let answer = tests::query::partial(node.at.http, &query, Some(end))?;
         let counts: Vec<String> = answer.series().iter().map(|s| s.points[0].1.clone()).collect();
         let want: Vec<String> = written.iter().map(|(_, list)| list.len().to_string()).collect();
         if counts == want { Ok(()) } else { Err(format!("{counts:?}, not {want:?}")) }
