@@ -225,6 +225,7 @@ pub fn merge(
     merged.delta = names.delta_pair();
     merged.slot = slot.clone();
     slot.note(merged.merged_shards(rules));
+    slot.note(merged.merged_own_name(rules));
     Ok(merged)
 }
 

@@ -70,6 +70,8 @@ pub(crate) enum Notice {
     PendingCutoff { tenant: String },
     /// A shortened retention has expired whole blocks, which are not deleted yet.
     BlocksCutOff { tenant: String },
+    /// Two series differ only in a sent tenant label that names their own tenant, which is dropped.
+    OwnNameMerged { label: String, agrees: bool },
 }
 
 /// Who reads. The order is that of the columns of [`effects`].
@@ -137,7 +139,9 @@ fn effects(notice: &Notice) -> [NoticeEffect; 10] {
         FalseReset =>               [Fail, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
         LostWindows =>              [Fail, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
         OnlyMeans =>                [Fail, Fail, Warn, Warn, Fail, Fail, Fail, Warn, Fail, No],
+        OwnNameMerged { agrees: true, .. } |
         ShardsAgree { .. } =>       [Warn, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
+        OwnNameMerged { agrees: false, .. } |
         ShardsMerged { .. } =>      [Fail, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
         NotRestored { .. } =>       [Fail, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
         // The ruler waits for a switch itself. Federation sends each sample with its time.
@@ -252,6 +256,12 @@ impl fmt::Display for Notice {
                 "shards are merged as if they were an HA pair: series of {first} and {second} \
                  differ only in {label}, so only one of them counts; give each shard an external \
                  label of its own. dedup=false reads them apart"
+            ),
+            Notice::OwnNameMerged { label, .. } => write!(
+                f,
+                "two series are merged, so only one of them counts: they differ only in a {label} \
+                 that names their own tenant, which is dropped; give their senders another label. \
+                 tenant_label=true reads them apart"
             ),
             Notice::ServersDisagree { series } => write!(
                 f,

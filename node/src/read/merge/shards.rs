@@ -2,7 +2,8 @@
 //!
 //! Separating them would be a guess: shards that record a rule each have a part of its result, but
 //! shards that scrape the same target have copies. So the reader gets a notice, which says
-//! whether their values agree. See ADR 0048.
+//! whether their values agree. See ADR 0048. Series that differ only in a dropped tenant label are
+//! judged in the same way.
 
 mod agreement;
 
@@ -56,6 +57,13 @@ pub(super) fn server(order: u32, labels: &[(String, String)]) -> Server {
     let each = labels.iter().filter_map(|(name, value)| ShardServer::of(name, value));
     let shard = each.filter_map(|server| server.shard.parse().ok()).max().unwrap_or(0);
     Server { order, shard, is_receiver: labels.iter().any(|it| it.0 == RECEIVER_LABEL) }
+}
+
+/// Two senders that have one series at the same time.
+struct Clash<'m> {
+    both: [ShardServer<'m>; 2],
+    /// Whether their values agree.
+    agrees: bool,
 }
 
 /// A time for which one shard has a series without a break.
@@ -117,15 +125,51 @@ impl MergedSeries {
         if all.all(|server| server.shard == FIRST_SHARD) {
             return None;
         }
+        let clash = self.clash(|copy| {
+            let group = self.group(copy);
+            let numbers = group.numbers(copy.index as usize).iter();
+            let own = numbers.filter_map(|it| servers[copy.part as usize].get(it)).copied();
+            own.chain(ShardServer::hidden_in(group)).max()
+        });
+        clash.map(|Clash { both, agrees }| {
+            let label = both[1].label.to_owned();
+            let values = both.map(|server| server.value.to_owned());
+            match agrees {
+                true => Notice::ShardsAgree { label, values },
+                false => Notice::ShardsMerged { label, values },
+            }
+        })
+    }
+
+    /// Returns a notice if a series was sent both with and without its own tenant's label at the
+    /// same time.
+    pub(super) fn merged_own_name(&self, rules: &LabelRules) -> Option<Notice> {
+        self.further.first().filter(|_| rules.hides_tenant && !rules.keeps_own_name)?;
+        let label = rules.tenant_label.as_str();
+        let numbers = Vec::from_iter(self.parts.iter().map(|part| {
+            let own = (label, part.groups().first()?.tenant().as_str());
+            (0u32..).zip(part.pairs().texts()).find(|it| it.1 == own).map(|it| it.0)
+        }));
+        numbers.iter().flatten().next()?;
+        let clash = self.clash(|copy| {
+            let of_series = self.group(copy).numbers(copy.index as usize);
+            let has_label = numbers[copy.part as usize].is_some_and(|it| of_series.contains(&it));
+            let shard = if has_label { label } else { "" };
+            Some(ShardServer { shard, label, value: "" })
+        });
+        clash.map(|it| Notice::OwnNameMerged { label: label.to_owned(), agrees: it.agrees })
+    }
+
+    /// The worst case of two senders in one series. `sender_of` says who has sent a copy.
+    fn clash<'m>(
+        &self,
+        sender_of: impl Fn(CopyAt) -> Option<ShardServer<'m>>,
+    ) -> Option<Clash<'m>> {
         let mut agreeing = None;
         for index in (0..self.len()).filter(|at| !self.series[*at].further.is_empty()) {
             proto::throttle::point();
-            let copies = Vec::from_iter(self.copies(index).filter_map(|copy| {
-                let group = self.group(copy);
-                let numbers = group.numbers(copy.index as usize).iter();
-                let own = numbers.filter_map(|it| servers[copy.part as usize].get(it)).copied();
-                Some((own.chain(ShardServer::hidden_in(group)).max()?, copy))
-            }));
+            let copies = self.copies(index).filter_map(|copy| Some((sender_of(copy)?, copy)));
+            let copies = Vec::from_iter(copies);
             if copies.iter().all(|it| it.0.shard == copies[0].0.shard) {
                 continue;
             }
@@ -133,12 +177,10 @@ impl MergedSeries {
             let all = spans.array_windows().filter(|[a, b]| a.server.shard != b.server.shard);
             for [one, other] in all.filter(|[a, b]| !a.hands_over_to(b)) {
                 let both = [one.server.min(other.server), one.server.max(other.server)];
-                let label = both[1].label.to_owned();
-                let values = both.map(|server| server.value.to_owned());
                 if !self.shards_agree(&copies, [one, other]) {
-                    return Some(Notice::ShardsMerged { label, values });
+                    return Some(Clash { both, agrees: false });
                 }
-                agreeing.get_or_insert(Notice::ShardsAgree { label, values });
+                agreeing.get_or_insert(Clash { both, agrees: true });
             }
         }
         agreeing
@@ -249,6 +291,29 @@ mod tests {
                 merge(parts, &rules, &mut Interner::default(), Workers::one(), &Arc::default());
             let notice = merged.unwrap().merged_shards(&rules);
             assert_eq!(notice.is_some(), warns, "{replica}: {first:?} and {second:?}");
+        }
+    }
+
+    #[test]
+    fn a_series_with_its_own_tenants_label_hides_no_other_series() {
+        let rules =
+            LabelRules { tenant_label: "team".to_owned(), hides_tenant: true, ..<_>::default() };
+        for (value, without, with, expected) in [
+            ("a", "1111", "2222", Some(false)),
+            ("a", "1111", "1111", Some(true)),
+            ("a", "111x", "   222", None),
+            ("b", "1111", "2222", None),
+        ] {
+            let both = [("", without), (value, with)].map(|(value, minutes)| SeriesChunks {
+                labels: Labels::from_pairs([("__name__", "m"), ("team", value)]).unwrap(),
+                ..series("", minutes)
+            });
+            let parts = vec![PackedSeries::pack(both)];
+            let merged =
+                merge(parts, &rules, &mut Interner::default(), Workers::one(), &Arc::default());
+            let label = "team".to_owned();
+            let expected = expected.map(|agrees| Notice::OwnNameMerged { label, agrees });
+            assert_eq!(merged.unwrap().merged_own_name(&rules), expected, "{without} {with}");
         }
     }
 

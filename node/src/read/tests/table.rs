@@ -132,6 +132,8 @@ fn condition_of(notice: &Notice) -> Condition {
         Notice::InterleavedSenders => Condition::InterleavedSenders,
         Notice::ShardsAgree { .. } => Condition::ShardsAgree,
         Notice::ShardsMerged { .. } => Condition::ShardsMerged,
+        Notice::OwnNameMerged { agrees: true, .. } => Condition::ShardsAgree,
+        Notice::OwnNameMerged { agrees: false, .. } => Condition::ShardsMerged,
         Notice::ServersDisagree { .. } => Condition::ServersDisagree,
         Notice::Switching => Condition::Switching,
         Notice::SplitByLabel { .. } => Condition::SplitByLabel,
