@@ -152,7 +152,7 @@ impl Assignment<'_> {
             .board
             .groups
             .lock()
-            .insert(key.clone(), Entry { shown, next_ms: now_ms, obstacle: None });
+            .insert(key.clone(), Entry { shown, reported: None, next_ms: now_ms, obstacle: None });
         let (orders, received) = watch::channel(Some(definition));
         let (runner, abort) = abortable(self.ruler.run_group(received));
         self.runners.push(runner.map(drop).boxed());

@@ -86,6 +86,9 @@ impl Evaluated {
 #[derive(Clone)]
 pub(super) struct Entry {
     pub shown: Arc<Evaluated>,
+    /// What the API reports. After a takeover that is the last finished state, which is too old to
+    /// send to Alertmanager. `None` until then.
+    pub reported: Option<Arc<Evaluated>>,
     /// The first time that is not finished.
     pub next_ms: i64,
     /// Why it cannot go on now.
@@ -110,11 +113,21 @@ impl Board {
         self.groups.lock().get_mut(key).map(change);
     }
 
+    /// Reports the state that a takeover has found, unless a later one is reported.
+    pub(super) fn report(&self, evaluated: &Evaluated) {
+        self.change(&evaluated.definition.key, |entry| {
+            if entry.reported.as_ref().is_none_or(|known| evaluated.time_ms >= known.time_ms) {
+                entry.reported = Some(Arc::new(evaluated.clone()));
+            }
+        });
+    }
+
     /// Shows a state, unless a later one is shown.
     pub(super) fn show(&self, evaluated: &Evaluated) {
         self.change(&evaluated.definition.key, |entry| {
             if evaluated.time_ms >= entry.shown.time_ms {
                 entry.shown = Arc::new(evaluated.clone());
+                entry.reported = Some(entry.shown.clone());
             }
         });
         if evaluated.outcomes.iter().any(|outcome| !outcome.state.alerts().is_empty()) {

@@ -139,6 +139,7 @@ impl<'r> Runner<'r> {
             Step::TakeOver => {
                 let finished_ms = self.take_over(now_ms).await?;
                 self.schedule.finished(finished_ms);
+                self.ruler.board.report(&self.finished);
                 let missed_ms = now_ms - finished_ms - self.finished.definition.interval_ms;
                 if KEPT_ALIVE_MS.contains(&missed_ms) {
                     self.ruler.board.show(&self.finished);
@@ -282,7 +283,9 @@ impl<'r> Runner<'r> {
             carry_over(provisional, &definition);
         }
         self.ruler.board.change(&definition.key, |entry| {
-            drop(carry_over(Arc::make_mut(&mut entry.shown), &definition))
+            for state in entry.reported.iter_mut().chain([&mut entry.shown]) {
+                carry_over(Arc::make_mut(state), &definition);
+            }
         });
     }
 

@@ -40,6 +40,9 @@ pub(crate) struct GroupStatus {
     late_labels: Texts,
     waits_for: String,
     lacks_alertmanager: bool,
+    /// Whether it has alerting rules whose alerts the evaluator has yet to restore.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    restoring: bool,
     /// What its rules leave out without failing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
@@ -108,8 +111,14 @@ impl GroupStatus {
             late_labels: Texts::new(),
             waits_for: String::new(),
             lacks_alertmanager: false,
+            restoring: false,
             warning: Some(warning),
         }
+    }
+
+    /// Whether its state is unknown, so that alerts may be missing.
+    pub(crate) fn is_unknown(&self) -> bool {
+        self.evaluator.is_empty() || self.restoring
     }
 
     pub(crate) fn key(&self) -> GroupKey {
@@ -144,7 +153,8 @@ impl Ruler {
                 .obstacle
                 .or_else(|| wait_for_senders(&entry.shown))
                 .unwrap_or_default(),
-            ..self.status_of(&entry.shown)
+            restoring: entry.reported.is_none() && entry.shown.definition.group.has_alerts(),
+            ..self.status_of(entry.reported.as_ref().unwrap_or(&entry.shown))
         });
         let warnings = self.object_warnings(scope).into_iter().map(GroupStatus::of_warning);
         serde_json::to_vec(&groups.chain(warnings).collect::<Vec<_>>()).expect("all keys are texts")
@@ -223,6 +233,7 @@ impl Ruler {
             late_labels: late.as_ref().map(|late| late.labels.clone()).unwrap_or_default(),
             waits_for: String::new(),
             lacks_alertmanager: self.lacks_alertmanager(evaluated),
+            restoring: false,
             warning: self.omission_of(definition),
         }
     }

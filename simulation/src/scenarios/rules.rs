@@ -4,8 +4,8 @@ use serde_json::{Value, json};
 use tests::query;
 use tests::write::labels;
 
-use super::nodes::{Node, cluster, started};
-use super::{now_ms, simulate, wait_for};
+use super::nodes::{Node, cluster, started, wait_ready};
+use super::{now_ms, pause, simulate, wait_for};
 
 const TENANT: &str = "shop";
 const ALERTS: &str = r#"
@@ -100,6 +100,32 @@ fn alerts_are_right_with_the_tenant_label_and_the_same_after_a_restart() {
         node.wait_ready();
         assert_eq!(wait_for("the alerts", || alerts(&node)), before);
         assert_eq!(before[5]["annotations"]["was"], "3");
+    });
+}
+
+#[test]
+fn each_list_has_the_firing_alerts_while_their_group_moves() {
+    simulate(|| {
+        let mut nodes = started(cluster::<3>(&[]));
+        nodes[0]
+            .add_group(TENANT, "{name: g, interval: 30s, rules: [{alert: A, expr: vector(1)}]}");
+        let count =
+            |node: &Node| Ok(list(node, "alerts")?["alerts"].as_array().map_or(0, Vec::len));
+        wait_for("the alert", || count(&nodes[0])?.checked_sub(1).ok_or("none".to_owned()));
+        pause(30_000);
+        let assert_listed = |node: &Node| {
+            for _ in 0..40 {
+                assert_eq!(count(node), Ok::<usize, String>(1));
+                pause(250);
+            }
+        };
+        for (at, end) in [Node::stop, Node::kill, Node::stop].into_iter().enumerate() {
+            end(&mut nodes[at]);
+            assert_listed(&nodes[(at + 1) % 3]);
+            nodes[at].start();
+            assert_listed(&nodes[(at + 1) % 3]);
+            wait_ready(&nodes);
+        }
     });
 }
 

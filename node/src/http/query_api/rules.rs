@@ -2,23 +2,28 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use actix_web::{HttpRequest, HttpResponse, web};
 use proto::Matcher;
 use serde::Serialize;
 use serde_json::json;
+use tokio::time::{Instant, sleep};
 
 use super::QueryApi;
 use super::params::{Params, invalid, parse_selectors};
 use super::reply::{ApiError, found, json_body, respond, written};
 use crate::peer::reports::{Gathered, Reporter};
+use crate::read::TenantScope;
 use crate::read::notices::PARTIAL_HINT;
-use crate::read::{QueryOptions, TenantScope};
 use crate::ruler::Ruler;
 use crate::ruler::status::{GroupStatus, RuleKind, RuleStatus, Statuses};
 
 const NO_EVALUATOR: &str =
     "no node evaluates rules now: one needs to be ready, and to have the role rule";
+/// How long a strict request waits for groups that move. Those of a killed node need a few seconds.
+const MOVE_WAIT_MAX: Duration = Duration::from_secs(20);
+const MOVE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The rules of a node, for the HTTP port. Without it there are none.
 pub(crate) struct RulesApi {
@@ -91,42 +96,56 @@ impl QueryApi {
     ) -> Result<HttpResponse, ApiError> {
         let params = Params::of(request, &[])?;
         let (options, omission) = self.options_and_omission(request, &params)?;
-        let scope = options.scope.clone();
-        let state = rules.as_ref().map(|rules| rules.reporter.cluster.state());
-        let Some((rules, state)) = rules.zip(state).filter(|(rules, state)| {
-            !state.rules.tenants.is_empty() || rules.ruler.reads_objects()
+        let Some(rules) = rules.filter(|rules| {
+            !rules.reporter.cluster.state().rules.tenants.is_empty() || rules.ruler.reads_objects()
         }) else {
             return found(&answer(Vec::new(), &params)?, BTreeSet::from_iter(omission));
         };
-        let QueryOptions { partial_response, forbids_partial, .. } = options;
-        // The slot bounds how many such answers are in memory.
-        let running = self.querier.admit(options).await?;
-        let Gathered { reports, missing } = rules.reporter.gather_rules(&scope).await;
-        let ruler = rules.ruler.clone();
-        let body = running.compute(move || {
-            let Statuses { groups, warnings } =
-                ruler.merge_reports(&state, &scope, reports.iter().map(|(_, of)| &of.groups[..]));
-            // The files may be of any tenant.
-            let of_files = ruler.files_warning(&state).filter(|_| scope == TenantScope::All);
-            let warning = match groups.iter().filter(|group| group.evaluator.is_empty()).count() {
+        let deadline = Instant::now() + MOVE_WAIT_MAX.min(options.timeout);
+        loop {
+            // The slot bounds how many such answers are in memory.
+            let running = self.querier.admit(options.clone()).await?;
+            let Gathered { reports, missing } = rules.reporter.gather_rules(&options.scope).await;
+            let state = rules.reporter.cluster.state();
+            let has_evaluator = !state.rules.evaluators.nodes.is_empty();
+            let (ruler, scope) = (rules.ruler.clone(), options.scope.clone());
+            let merging = running.compute(move || {
+                let reports = reports.iter().map(|(_, of)| &of.groups[..]);
+                let mut statuses = ruler.merge_reports(&state, &scope, reports);
+                // The files may be of any tenant.
+                let of_files = ruler.files_warning(&state).filter(|_| scope == TenantScope::All);
+                statuses.warnings.extend(of_files);
+                statuses
+            });
+            let Statuses { groups, warnings } = merging.await?;
+            let unknown = match groups.iter().filter(|group| group.is_unknown()).count() {
                 0 => None,
-                _ if state.rules.evaluators.nodes.is_empty() => Some(NO_EVALUATOR.to_owned()),
+                _ if !has_evaluator => Some(NO_EVALUATOR.to_owned()),
                 count => Some(format!("{count} groups move, or their evaluator did not answer")),
             };
-            match &warning {
-                Some(why) if forbids_partial => return Err(ApiError::unavailable(why)),
-                // If all nodes respond, none has alerts of such a group.
-                Some(why) if !partial_response && !missing.is_empty() => {
+            // If all nodes respond and none evaluates rules, there are no alerts.
+            let may_have_alerts = has_evaluator || !missing.is_empty();
+            let is_refused =
+                options.forbids_partial || may_have_alerts && !options.partial_response;
+            match unknown {
+                Some(_) if is_refused && may_have_alerts && Instant::now() < deadline => {}
+                Some(why) if options.forbids_partial => return Err(ApiError::unavailable(why)),
+                Some(why) if is_refused => {
                     return Err(ApiError::unavailable(format!("{why}. {PARTIAL_HINT}")));
                 }
-                _ => {}
+                _ => {
+                    let body = running.compute(move || {
+                        let of_groups = groups.iter().filter_map(|group| group.warning.clone());
+                        let all =
+                            of_groups.chain(warnings).chain(unknown).chain(omission).collect();
+                        written(&answer(groups, &params)?, all)
+                    });
+                    return body.await?.map(json_body);
+                }
             }
-            let of_groups = groups.iter().filter_map(|group| group.warning.clone());
-            let all = of_groups.chain(warnings).chain(warning).chain(of_files).chain(omission);
-            let warnings = all.collect();
-            written(&answer(groups, &params)?, warnings)
-        });
-        body.await?.map(json_body)
+            drop((running, groups));
+            sleep(MOVE_PAUSE).await;
+        }
     }
 }
 
