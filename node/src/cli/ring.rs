@@ -143,18 +143,19 @@ fn set(name: &str, copies: u32, arguments: &ArgMatches) -> Result<String, CliErr
     let question = Question::post(arguments, &["ring", name])?;
     question.with("replication_factor", &copies.to_string()).answer_of::<serde_json::Value>()?;
     let look = Question::get(arguments, &["ring"])?;
+    let copies = if copies == 1 { "one copy".to_owned() } else { format!("{copies} copies") };
     let mut is_told = false;
     loop {
         let rings: Rings = look.answer_of()?;
         let ring = rings.hashrings.iter().find(|ring| ring.name == name);
         if ring.is_none_or(|ring| ring.ack_copies == ring.read_copies) {
             let name = printable(name);
-            return Ok(format!("hashring {name} keeps {copies} copies of each new sample\n"));
+            return Ok(format!("hashring {name} keeps {copies} of each new sample\n"));
         }
         if let Some(time_ms) = ring.and_then(|ring| ring.copies_settle_ms) {
             return Ok(format!(
-                "hashring {} keeps {copies} copies of each new sample. There is no bucket, so older \
-                 samples keep fewer: queries rely on the new number {}\n",
+                "hashring {} keeps {copies} of each new sample. There is no bucket, so older \
+                 samples keep fewer: queries of their times rely on the new number {}\n",
                 printable(name),
                 when(time_ms)
             ));

@@ -49,6 +49,12 @@ impl Views for ClusterViews {
         };
         for ring in state.hashrings.values() {
             let mut replicas = replicas_of(&state, ring);
+            // Without a bucket, a raise stays open until the older samples have expired.
+            if let Some(change) = ring.copies_change
+                && !had_samples(change.since_ms, self.0.keeping(), first_ms(times))
+            {
+                replicas.ack_copies = change.to as usize;
+            }
             let has_lost = !replicas.lost.is_empty() || state.accepted(ring).next().is_some();
             if has_lost {
                 let now_ms = lease.cluster_time_ms().unwrap_or(i64::MIN);
@@ -60,7 +66,7 @@ impl Views for ClusterViews {
                 }
                 disks.retain(|disk| {
                     let is_accepted = !state.is_lost(disk.node);
-                    had_samples(disk, keeping, times.start_ms)
+                    had_samples(disk.since_ms, keeping, times.start_ms)
                         && (!is_accepted || is_kept(disk, keeping, now_ms))
                 });
                 for LostDisk { node, name, .. } in disks {
@@ -223,14 +229,14 @@ fn replicas_of(state: &ClusterState, ring: &Hashring) -> RingReplicas {
     }
 }
 
-/// Whether a disk may have had samples of this time or a later one.
-fn had_samples(disk: &LostDisk, keeping: Keeping, time_ms: i64) -> bool {
-    time_ms <= disk.since_ms.saturating_add(keeping.ahead_ms).saturating_add(LAST_ACK_MS)
+/// Whether writes until `until_ms` may have had samples of this time or a later one.
+fn had_samples(until_ms: i64, keeping: Keeping, time_ms: i64) -> bool {
+    time_ms <= until_ms.saturating_add(keeping.ahead_ms).saturating_add(LAST_ACK_MS)
 }
 
 /// Whether samples of a disk are still within their retention.
 pub(crate) fn is_kept(disk: &LostDisk, keeping: Keeping, now_ms: i64) -> bool {
-    had_samples(disk, keeping, now_ms.saturating_sub(keeping.retention_ms))
+    had_samples(disk.since_ms, keeping, now_ms.saturating_sub(keeping.retention_ms))
 }
 
 /// A query's default time: the node's clock, or cluster time if that clock is skewed.

@@ -178,6 +178,27 @@ fn a_single_node_that_has_grown_to_three_loses_its_disk_and_no_later_sample() {
 }
 
 #[test]
+fn a_grown_node_without_a_bucket_needs_all_nodes_only_for_older_times() {
+    simulate(|| {
+        let mut nodes = without_bucket(cluster::<3>(&["--receive.accept-ahead=10s"]));
+        run_alone_with(&mut nodes[0], |node| write_at(node, TENANT, "m", now_ms()));
+        nodes.iter_mut().for_each(Node::start);
+        wait_ready(&nodes);
+        pause(90_000);
+        write_aged(&nodes[0], 0);
+        nodes[0].stop();
+        let count = |range| {
+            let text = format!("sum(count_over_time(m[{range}]))");
+            Ok::<_, String>(
+                nodes[1].query(&text, None)?.complete()?.series()[0].points[0].1.clone(),
+            )
+        };
+        assert_eq!(wait_for("recent samples", || count("15s")), SERIES.to_string());
+        assert!(count("1h").is_err_and(|why| why.contains("did not answer in full")));
+    });
+}
+
+#[test]
 fn a_node_that_lacks_the_endpoint_of_the_others_counts_it_as_down() {
     simulate(|| {
         let mut nodes = cluster::<3>(&[]);

@@ -183,7 +183,7 @@ fn judge_ring(
         "some of them seem to be up, so look for a broken link or disk in `granary status`"
             .to_owned()
     } else {
-        "bring them back".to_owned()
+        "bring them back, or run `granary ring remove` if their disks are gone".to_owned()
     };
     Some(format!(
         "hashring {:?} acknowledges with {} of the {} nodes that may hold this data, and {} did \
