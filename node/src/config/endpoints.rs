@@ -54,5 +54,6 @@ mod tests {
         {
             assert!(list(text).is_err(), "{text}");
         }
+        assert!(list("team-*=a:1").unwrap_err().contains("is a pattern"));
     }
 }

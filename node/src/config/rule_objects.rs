@@ -5,8 +5,7 @@ use std::fmt;
 use glob::Pattern;
 use proto::TenantName;
 
-use super::rules::literal_tenant;
-use super::value::Reason;
+use super::value::{Reason, tenant};
 
 /// In a tenant's name, it stands for the namespace of the object.
 const PLACEHOLDER: &str = "{namespace}";
@@ -50,7 +49,7 @@ impl NamespaceTenant {
         if name.contains('*') {
             return Err(format!("has the tenant {name:?}: write {PLACEHOLDER} instead of *"));
         } else if !name.is_empty() {
-            literal_tenant(&name.replace(PLACEHOLDER, "x"))?;
+            tenant(&name.replace(PLACEHOLDER, "x"))?;
         }
         let namespaces = Pattern::new(glob).map_err(|error| format!("is no glob: {error}"))?;
         Ok(NamespaceTenant { namespaces, tenant: name.to_owned() })

@@ -11,7 +11,7 @@ use super::error::{ConfigError, refuse};
 use super::rule_objects::NamespaceTenant;
 use super::table::DefaultValue::{Text, Unset};
 use super::table::{Kind, Section, Setting};
-use super::value::{Reason, duration, duration_text, not_empty, path, path_text, switch};
+use super::value::{Reason, duration, duration_text, not_empty, path, path_text, switch, tenant};
 use super::{MASK, NodeConfig};
 
 /// Rules and alerts.
@@ -58,14 +58,10 @@ impl fmt::Display for RulePattern {
     }
 }
 
-pub(super) fn literal_tenant(name: &str) -> Result<TenantName, Reason> {
-    TenantName::literal(name).map_err(|error| format!("names no tenant: {error}"))
-}
-
 fn patterns(text: &str) -> Result<Vec<RulePattern>, Reason> {
     // No tenant has a slash, so `./a=b.yml` is a path.
     let (named, glob) = match text.split_once('=').filter(|(name, _)| !name.contains('/')) {
-        Some((name, glob)) => (Some(literal_tenant(name)?), glob),
+        Some((name, glob)) => (Some(tenant(name)?), glob),
         None => (None, text),
     };
     glob::Pattern::new(glob).map_err(|error| format!("is no pattern of paths: {error}"))?;

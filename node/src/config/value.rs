@@ -76,7 +76,7 @@ pub fn name_or_empty(text: &str) -> Result<String, Reason> {
 
 /// The name of a tenant.
 pub fn tenant(text: &str) -> Result<TenantName, Reason> {
-    TenantName::new(text).map_err(|error| format!("is no tenant: {error}"))
+    TenantName::literal(text).map_err(|error| format!("is no tenant: {error}"))
 }
 
 /// A path of a file or directory.

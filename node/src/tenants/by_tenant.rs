@@ -20,7 +20,7 @@ impl<T> ByTenant<T> {
     ) -> Result<ByTenant<T>, String> {
         let mut tenants = BTreeMap::new();
         for (name, entry) in entries {
-            let tenant = TenantName::new(&name).map_err(|error| error.to_string())?;
+            let tenant = TenantName::literal(&name).map_err(|error| error.to_string())?;
             tenants.insert(tenant, resolve(&name, entry, &default)?);
         }
         Ok(ByTenant { default, tenants })

@@ -219,7 +219,7 @@ fn parse(text: String) -> Result<Table, String> {
     let default = file.otlp.over(&Settings::default()).map_err(|error| format!("otlp: {error}"))?;
     let mut tenants = BTreeMap::new();
     for (name, entry) in file.tenants {
-        let tenant = TenantName::new(&name).map_err(|error| error.to_string())?;
+        let tenant = TenantName::literal(&name).map_err(|error| error.to_string())?;
         let settings = entry.over(&default).map_err(|error| format!("tenant {name}: {error}"))?;
         tenants.insert(tenant, Arc::new(settings));
     }

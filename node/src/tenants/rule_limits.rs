@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use proto::TenantName;
 use rules::Group;
 use serde::Deserialize;
 
@@ -87,15 +86,14 @@ impl Entry {
 impl RulesSection {
     pub(super) fn parse(self) -> Result<ByTenant<RuleLimits>, String> {
         let default = self.default.over(&RuleLimits::default());
-        ByTenant::parse(default, self.tenants, |name, entry, default| {
-            TenantName::literal(name).map_err(|error| format!("rules.tenants: {error}"))?;
-            Ok(entry.over(default))
-        })
+        ByTenant::parse(default, self.tenants, |_, entry, default| Ok(entry.over(default)))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use proto::TenantName;
+
     use super::*;
     use crate::tenants::limits_file::Limits;
 
@@ -108,5 +106,9 @@ mod tests {
         assert_eq!(b, RuleLimits { groups_max: 1_000, rules_max: 7, results_max: 100_000 });
         assert_eq!(a, RuleLimits { groups_max: usize::MAX, ..b });
         assert!(Limits::fixed("rules: {tenants: {a/b: {}}}").unwrap_err().contains("a/b"));
+        for section in ["rules", "write", "read", "retention"] {
+            let error = Limits::fixed(&format!("{section}: {{tenants: {{team-*: {{}}}}}}"));
+            assert!(error.unwrap_err().contains("is a pattern"), "{section}");
+        }
     }
 }
