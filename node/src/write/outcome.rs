@@ -195,7 +195,7 @@ pub enum Unavailable {
     )]
     NoLease,
     /// The tenant's ring has fewer live nodes than an ack needs copies.
-    #[error("hashring {ring:?} has {live} live nodes; an ack needs {needed} durable copies")]
+    #[error("hashring {ring:?} has too few live nodes: {live} for {needed} durable copies")]
     TooFewNodes {
         /// Name of the ring.
         ring: String,

@@ -20,6 +20,8 @@ pub(super) struct ClusterView {
     pub keeping: Keeping,
     /// Cluster time; `None` without a lease.
     pub now_ms: Option<i64>,
+    /// Why this node takes no lease, if its own flags or seeds are the cause.
+    pub why_stray: Option<String>,
 }
 
 /// The health of a hashring, as the admin API shows it.
@@ -45,6 +47,7 @@ impl ClusterView {
             damaged: cluster.health().damaged(),
             keeping: cluster.keeping(),
             now_ms: lease.cluster_time_ms().filter(|_| lease.valid()),
+            why_stray: cluster.why_stray(),
         }
     }
 
@@ -65,7 +68,8 @@ impl ClusterView {
 
     fn why_no_writes(&self, ring: &Hashring) -> Option<String> {
         if self.now_ms.is_none() {
-            return Some("this node has no contact with a majority of the voters".to_owned());
+            let no_contact = "this node has no contact with a majority of the voters";
+            return Some(self.why_stray.as_deref().unwrap_or(no_contact).to_owned());
         }
         if !ring.has_table() {
             return Some("too few of its nodes have joined".to_owned());

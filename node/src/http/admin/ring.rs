@@ -346,6 +346,7 @@ mod tests {
 
     fn view(state: &ClusterState, live: &[u64], voters: &[u64]) -> ClusterView {
         ClusterView {
+            why_stray: None,
             damaged: Default::default(),
             state: state.clone().into(),
             live: live.iter().copied().map(NodeId).collect::<BTreeSet<_>>().into(),
