@@ -13,9 +13,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use crate::http::{self, Request, Response};
 
 /// The same cryptography as in the product.
-#[expect(deprecated, reason = "ring has no post-quantum key exchange; see deny.toml")]
 pub fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 /// Signs certificates.

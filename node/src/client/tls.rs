@@ -20,9 +20,8 @@ use rustls::{
 
 type Certificates = Vec<CertificateDer<'static>>;
 
-#[expect(deprecated, reason = "ring has no post-quantum key exchange; see deny.toml")]
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 /// Gives libraries a provider. It does nothing if the process has one, and any will do.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use cluster::FileHashes;
-use ring::digest::{Context, SHA256};
 use rustls::pki_types::CertificateDer;
 
 use super::{Clients, PeerTls};

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
+use aws_lc_rs::hkdf;
 use parking_lot::{Mutex, RwLock};
-use ring::hkdf;
 use rustls::client::AlwaysResolvesClientRawPublicKeys;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::pem::PemObject;
@@ -169,7 +169,8 @@ fn key_of(secret: &str) -> Result<Arc<CertifiedKey>, Reason> {
     der[..16].copy_from_slice(&ED25519_PREFIX);
     let filled = derived.expand(&[PURPOSE], hkdf::HKDF_SHA256).map(|okm| okm.fill(&mut der[16..]));
     filled.and_then(|filled| filled).map_err(|_| "no key can be derived from the secret")?;
-    let key = rustls::crypto::ring::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(der.to_vec()));
+    let key =
+        rustls::crypto::aws_lc_rs::sign::any_eddsa_type(&PrivatePkcs8KeyDer::from(der.to_vec()));
     let key = key.map_err(|error| error.to_string())?;
     let public = key.public_key().ok_or("the key has no public part")?;
     let shown = CertificateDer::from(public.as_ref().to_vec());

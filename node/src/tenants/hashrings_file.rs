@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use cluster::ClusterState;
 use cluster::state::{DEFAULT_HASHRING, FileRoutes, GLOBS_MAX, GlobRoute};
 use cluster::state::{HASHRINGS_MAX, NAME_BYTES_MAX, ROUTES_MAX};
 use parking_lot::RwLock;
 use proto::TenantName;
-use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 

@@ -17,13 +17,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use journal::Blocking;
 use journal::files::Files;
 use jsonwebtoken::{AlgorithmFamily, Header};
 use parking_lot::Mutex;
-use ring::digest::{SHA256, digest};
 use serde_json::Value;
 
 use super::identity::{Claims, Identity, TENANTS_MAX};

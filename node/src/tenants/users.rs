@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256, digest};
 use journal::Blocking;
 use journal::files::Files;
 use parking_lot::Mutex;
 use proto::TenantName;
-use ring::digest::{Context, SHA256, digest};
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde::Deserialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};

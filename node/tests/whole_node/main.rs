@@ -5,7 +5,6 @@ mod cli;
 mod entries;
 mod fsync;
 
-#[expect(deprecated, reason = "ring has no post-quantum key exchange; see deny.toml")]
 fn install_tls_provider() {
-    rustls::crypto::ring::default_provider().install_default().ok();
+    rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
 }

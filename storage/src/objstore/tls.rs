@@ -19,9 +19,8 @@ use crate::StorageError;
 
 const SECTION: &str = "config.http_config.tls_config";
 
-#[expect(deprecated, reason = "ring has no post-quantum key exchange; see deny.toml")]
 pub(super) fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 /// The store at the other end.

@@ -57,7 +57,7 @@ const OPS: &str = "Basic b3BzOnNlY3JldA==";
 
 /// The value of `bearer_token_sha256` for a token.
 pub fn digest_of(token: &str) -> String {
-    let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
+    let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, token.as_bytes());
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 

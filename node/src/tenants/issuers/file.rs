@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use aws_lc_rs::digest::{Context, SHA256};
 use reqwest::Url;
-use ring::digest::{Context, SHA256};
 use serde::Deserialize;
 
 use super::keyring::Keyring;

@@ -1,11 +1,7 @@
 //! The public keys of an issuer, and the check of a token's signature.
 
-use jsonwebtoken::crypto::{CryptoProvider, JwtVerifier, KeyUtils};
-use jsonwebtoken::errors::{ErrorKind, Result as JwtResult};
 use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
-use jsonwebtoken::signature::{Error as SignatureError, Verifier};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind, Header, Validation};
-use ring::signature::{self, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey};
 use rustls::pki_types::SubjectPublicKeyInfoDer;
 use rustls::pki_types::pem::PemObject;
 use serde::Deserialize;
@@ -26,12 +22,6 @@ const ED25519: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.101.112");
 const ECDSA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.2.1");
 const P256: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.10045.3.1.7");
 const P384: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.132.0.34");
-
-static RING: CryptoProvider = CryptoProvider {
-    signer_factory: |_, _| Err(ErrorKind::UnsupportedAlgorithm.into()),
-    verifier_factory: ring_verifier,
-    key_utils: KeyUtils::new_unimplemented(),
-};
 
 #[derive(Debug)]
 struct Key {
@@ -79,8 +69,6 @@ impl KeySet {
 
     /// Whether one of the keys has signed a token with this header.
     pub(super) fn has_signed(&self, token: &str, header: &Header) -> bool {
-        // An error means that it is installed already.
-        RING.install_default().ok();
         // The caller checks the claims, as the library would read the system's clock.
         let mut only_signature = Validation::new(header.alg);
         only_signature.required_spec_claims.clear();
@@ -119,13 +107,13 @@ fn of_jwks(text: &str) -> Result<Vec<Key>, String> {
         // Some providers have names of their own.
         let algorithm = named.parse().ok();
         let jwk: Jwk = serde_json::from_value(json).ok()?;
-        let public = DecodingKey::from_jwk(&jwk).ok()?;
-        let is_long_enough = match public.kind() {
-            DecodingKeyKind::RsaModulusExponent { n, .. } => n.len() * 8 >= 2048,
-            DecodingKeyKind::SecretOrDer(_) => true,
-        };
-        let is_usable = is_long_enough
-            && public.family() != AlgorithmFamily::Hmac
+        let mut public = DecodingKey::from_jwk(&jwk).ok()?;
+        if let DecodingKeyKind::RsaModulusExponent { n, e } = public.kind() {
+            // Some providers write a sign byte.
+            let n = Some(n.strip_prefix(&[0]).unwrap_or(n)).filter(|n| n.len() * 8 >= 2048)?;
+            public = DecodingKey::from_rsa_raw_components(n, e);
+        }
+        let is_usable = public.family() != AlgorithmFamily::Hmac
             && jwk.common.public_key_use.is_none_or(|usage| usage == PublicKeyUse::Signature);
         is_usable.then_some(Key { id: jwk.common.key_id, algorithm, public })
     });
@@ -154,7 +142,7 @@ fn of_der(der: &[u8]) -> Option<DecodingKey> {
     let key = info.subject_public_key.as_bytes()?;
     match info.algorithm.oids().ok()? {
         (ED25519, None) => Some(DecodingKey::from_ed_der(key)),
-        // ring reads only uncompressed points.
+        // The standard for tokens has only uncompressed points.
         (ECDSA, Some(P256 | P384)) if key.starts_with(&[4]) => Some(DecodingKey::from_ec_der(key)),
         (RSA, None) => {
             let modulus = *Vec::<UintRef<'_>>::from_der(key).ok()?.first()?;
@@ -162,56 +150,4 @@ fn of_der(der: &[u8]) -> Option<DecodingKey> {
         }
         _ => None,
     }
-}
-
-struct RingVerifier {
-    algorithm: Algorithm,
-    key: DecodingKey,
-}
-
-fn ring_verifier(algorithm: &Algorithm, key: &DecodingKey) -> JwtResult<Box<dyn JwtVerifier>> {
-    Ok(Box::new(RingVerifier { algorithm: *algorithm, key: key.clone() }))
-}
-
-impl JwtVerifier for RingVerifier {
-    fn algorithm(&self) -> Algorithm {
-        self.algorithm
-    }
-}
-
-impl Verifier<Vec<u8>> for RingVerifier {
-    fn verify(&self, message: &[u8], signed: &Vec<u8>) -> Result<(), SignatureError> {
-        let rsa = rsa_parameters(self.algorithm);
-        let verified = match (self.key.kind(), rsa) {
-            (DecodingKeyKind::RsaModulusExponent { n, e }, Some(rsa)) => {
-                // Some providers write a sign byte.
-                let n = n.strip_prefix(&[0]).unwrap_or(n);
-                RsaPublicKeyComponents { n, e: &e[..] }.verify(rsa, message, signed)
-            }
-            (DecodingKeyKind::SecretOrDer(der), _) => {
-                let scheme: &dyn signature::VerificationAlgorithm = match (self.algorithm, rsa) {
-                    (_, Some(rsa)) => rsa,
-                    (Algorithm::ES256, _) => &signature::ECDSA_P256_SHA256_FIXED,
-                    (Algorithm::ES384, _) => &signature::ECDSA_P384_SHA384_FIXED,
-                    (Algorithm::EdDSA, _) => &signature::ED25519,
-                    _ => return Err(SignatureError::new()),
-                };
-                UnparsedPublicKey::new(scheme, der).verify(message, signed)
-            }
-            (DecodingKeyKind::RsaModulusExponent { .. }, None) => return Err(SignatureError::new()),
-        };
-        verified.map_err(|_| SignatureError::new())
-    }
-}
-
-fn rsa_parameters(algorithm: Algorithm) -> Option<&'static RsaParameters> {
-    Some(match algorithm {
-        Algorithm::RS256 => &signature::RSA_PKCS1_2048_8192_SHA256,
-        Algorithm::RS384 => &signature::RSA_PKCS1_2048_8192_SHA384,
-        Algorithm::RS512 => &signature::RSA_PKCS1_2048_8192_SHA512,
-        Algorithm::PS256 => &signature::RSA_PSS_2048_8192_SHA256,
-        Algorithm::PS384 => &signature::RSA_PSS_2048_8192_SHA384,
-        Algorithm::PS512 => &signature::RSA_PSS_2048_8192_SHA512,
-        _ => return None,
-    })
 }

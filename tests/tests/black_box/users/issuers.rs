@@ -7,10 +7,10 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD as BASE64;
-use ring::rand::SystemRandom;
-use ring::signature::{self, EcdsaKeyPair, Ed25519KeyPair, KeyPair, RsaKeyPair};
 use rustls::pki_types::PrivatePkcs8KeyDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::{Value, json};
@@ -105,7 +105,7 @@ impl Signer {
                     "ES256" => &signature::ECDSA_P256_SHA256_FIXED_SIGNING,
                     _ => &signature::ECDSA_P384_SHA384_FIXED_SIGNING,
                 };
-                let key = EcdsaKeyPair::from_pkcs8(curve, der, &random).expect("a key");
+                let key = EcdsaKeyPair::from_pkcs8(curve, der).expect("a key");
                 return key.sign(&random, message).expect("signed").as_ref().to_vec();
             }
         };
@@ -169,7 +169,8 @@ fn only_a_genuine_token_for_this_audience_and_time_is_accepted() {
     }
     let genuine = rsa.token("RS256", &none);
     let (message, signed) = genuine.rsplit_once('.').unwrap();
-    let as_secret = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, rsa.public_pem.as_bytes());
+    let as_secret =
+        aws_lc_rs::hmac::Key::new(aws_lc_rs::hmac::HMAC_SHA256, rsa.public_pem.as_bytes());
     let valid = claims(&none);
     let unsigned = "no key of issuer sso has signed";
     table.extend([
@@ -193,7 +194,7 @@ fn only_a_genuine_token_for_this_audience_and_time_is_accepted() {
         (token(&json!({"alg": "none"}), &valid, |_| Vec::new()), 401, "one of the algorithms"),
         (
             token(&json!({"alg": "HS256"}), &valid, |text| {
-                ring::hmac::sign(&as_secret, text).as_ref().to_vec()
+                aws_lc_rs::hmac::sign(&as_secret, text).as_ref().to_vec()
             }),
             401,
             "one of the algorithms",
