@@ -49,6 +49,8 @@ fn queries(c: &mut Criterion) {
         "requests_total / requests_total",
         "topk(5, requests_total)",
         "quantile_over_time(0.9, requests_total[5m])",
+        "integral(requests_total[5m])",
+        "requests_total bitand 64",
     ] {
         let plan = engine.prepare(text, times).expect("the queries of the bench parse");
         let cancel = AtomicBool::new(false);

@@ -131,7 +131,12 @@ impl Interner {
 
     /// The id of the label that marks a series of deltas, if it has one.
     pub fn delta_pair(&self) -> Option<PairId> {
-        self.find_value(*self.name_ids.get(TEMPORALITY_LABEL)?, DELTA)
+        self.find_value(self.find_name(TEMPORALITY_LABEL)?, DELTA)
+    }
+
+    /// The id of a name, if it has one.
+    pub(crate) fn find_name(&self, name: &str) -> Option<NameId> {
+        self.name_ids.get(name).copied()
     }
 
     /// About how much memory the pairs take.

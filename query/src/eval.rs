@@ -93,6 +93,8 @@ struct Run<'q> {
     metadata: [NameId; METADATA_LABELS.len()],
     /// The label of deltas, if any selected series has it.
     delta: Option<PairId>,
+    /// See [`names::mixes_types`].
+    mixes_types: bool,
 }
 
 /// Evaluates a plan over the selected series, and over the `inputs` that its legs have computed.
@@ -107,6 +109,7 @@ pub(crate) fn evaluate(
     let mut context = Context { names: dictionary.into_interner(), ..Context::default() };
     let inputs = Input::of_legs(plan, inputs, &mut context);
     let Context { mut names, notes, counts, pieces } = context;
+    let mixes_types = names::mixes_types(&sets, !inputs.is_empty(), &names);
     let metadata = METADATA_LABELS.map(|name| names.intern_name(name));
     let delta = names.delta_pair();
     let mut run = Run {
@@ -123,6 +126,7 @@ pub(crate) fn evaluate(
         counts,
         metadata,
         delta,
+        mixes_types,
     };
     for warning in sets.iter().flat_map(|set| &set.warnings) {
         run.notes.add_source_warning(warning);
@@ -188,10 +192,10 @@ impl Run<'_> {
         if let Some(index) = self.input_of(expr) {
             return self.stream_input(index, grid, sink);
         }
-        if self.plan.may_collide(expr) {
+        if self.plan.may_collide(expr, self.mixes_types) {
             let mut matrix = Matrix::new(grid.count);
             self.stream_node(expr, grid, &mut |run, row| run.keep(&mut matrix, row))?;
-            let matrix = self.merged_rows(expr, matrix)?;
+            let matrix = self.merged(matrix)?;
             return self.forward(matrix, sink);
         }
         self.stream_node(expr, grid, sink)

@@ -146,6 +146,7 @@ pub(crate) enum Window {
     Stddev,
     Stdvar,
     Mad,
+    Integral,
     First,
     Last,
     Present,
@@ -308,6 +309,10 @@ pub static FUNCTIONS: &[Function] = &[
     window("idelta", Window::Idelta),
     window("increase", Window::Increase),
     experimental(with_arity(Arity::LastUpTo(1), function("info", &[V, V], V, Kind::Info))),
+    experimental(with_arity(
+        Arity::LastUpTo(1),
+        function("integral", &[M, S], V, Kind::Window(Window::Integral)),
+    )),
     window("irate", Window::Irate),
     with_arity(Arity::LastRepeats, function("label_join", &[V, T, T, T], V, Kind::LabelJoin)),
     function("label_replace", &[V, T, T, T, T], V, Kind::LabelReplace),
@@ -363,9 +368,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_and_has_all_ninety_functions() {
-        assert_eq!(FUNCTIONS.len(), 90);
-        assert_eq!(FUNCTIONS.iter().filter(|function| function.experimental).count(), 17);
+    fn the_table_is_sorted_and_has_all_functions() {
+        assert_eq!(FUNCTIONS.len(), 91);
+        assert_eq!(FUNCTIONS.iter().filter(|function| function.experimental).count(), 18);
         assert!(FUNCTIONS.windows(2).all(|two| two[0].name < two[1].name));
     }
 }

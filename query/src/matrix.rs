@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::dictionary::{Interner, PairId};
 use crate::histogram_column::HistogramColumn;
-use crate::row::{ABSENT, Row, Values, any_present, is_present, present};
+use crate::row::{ABSENT, Row, Values, is_present, present};
 
 /// Memory of a row in a matrix or among groups, beside its values and labels.
 const ROW_BYTES: usize = 128;
@@ -178,13 +178,6 @@ impl Matrix {
     pub(crate) fn sorted_by_labels(self, names: &Interner) -> Matrix {
         let order = self.order_by_labels(names);
         self.reordered(&order)
-    }
-
-    /// Whether two series have equal labels, not counting series without values.
-    pub(crate) fn has_equal_labels(&self) -> bool {
-        let mut seen: KeyedMap<&[PairId], ()> = KeyedMap::default();
-        let mut filled = (0..self.len()).filter(|index| any_present(self.values(*index)));
-        filled.any(|index| seen.insert(self.labels(index), ()).is_some())
     }
 
     /// Merges the series that have equal labels.

@@ -2,8 +2,8 @@
 //!
 //! Floats are written and read as XOR chunks (encoding 1), native histograms with integer (2) or
 //! float counts (3). Merges also write the chunks of Thanos' downsampled blocks (0xff). XOR2 chunks
-//! (4) are only read. The experimental encodings (5 and 6) are an error, which names them; they are
-//! never skipped. Packed blocks have decimal chunks (0xfd), which are granary's own.
+//! (4) and histograms with start timestamps (5 and 6) are only read. Any other encoding is an error,
+//! and is never skipped. Packed blocks have decimal chunks (0xfd), which are granary's own.
 //!
 //! ```
 //! let mut chunk = storage::chunk::XorEncoder::default();
@@ -42,7 +42,7 @@ pub(crate) use decimal::{pack_floats, unpack_floats};
 pub(crate) use histogram::encoder::{
     CHUNK_BUCKETS_MAX, HistogramEncoder, bucket_count, encode_histograms, may_follow,
 };
-pub use histogram::{ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter};
+pub use histogram::{ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter, has_histograms};
 pub(crate) use join::join_floats;
 pub use merge::merge_chunks;
 pub use samples::{Value, for_each_sample};
@@ -67,8 +67,8 @@ pub enum ChunkError {
     /// Over [`CHUNK_BYTES_MAX`].
     #[error("the chunk has {0} bytes; at most {CHUNK_BYTES_MAX} are accepted")]
     TooLong(usize),
-    /// An encoding that Prometheus knows and this version does not decode.
-    #[error("{} chunks (encoding {encoding}) are not supported yet", encoding_name(*.encoding))]
+    /// An encoding that cannot be in this place, such as in a downsampled chunk.
+    #[error("{} chunks (encoding {encoding}) are not supported here", encoding_name(*.encoding))]
     Unsupported {
         /// Its number.
         encoding: u8,
@@ -108,7 +108,7 @@ fn encoding_name(encoding: u8) -> &'static str {
 fn check_floats(encoding: u8) -> Result<(), ChunkError> {
     match encoding {
         ENCODING_XOR => Ok(()),
-        ENCODING_HISTOGRAM | ENCODING_FLOAT_HISTOGRAM | ENCODING_AGGREGATES => {
+        _ if has_histograms(encoding) || encoding == ENCODING_AGGREGATES => {
             Err(ChunkError::NoFloats { encoding })
         }
         other => Err(unreadable(other)),
@@ -118,7 +118,7 @@ fn check_floats(encoding: u8) -> Result<(), ChunkError> {
 /// The error for an encoding that cannot be decoded.
 fn unreadable(encoding: u8) -> ChunkError {
     match encoding {
-        4..=6 => ChunkError::Unsupported { encoding },
+        ENCODING_XOR2 => ChunkError::Unsupported { encoding },
         _ => ChunkError::Unknown(encoding),
     }
 }
@@ -198,9 +198,15 @@ impl Iterator for ChunkIter<'_> {
     }
 }
 
-/// Number of samples in the header of a chunk, whose encoding may be 1 to 3, or decimal.
+/// Number of samples in the header of a chunk, whose encoding may be 1 to 4, or decimal.
 pub fn sample_count(data: &[u8]) -> Result<u16, ChunkError> {
     Ok(xor::XorIter::new(data)?.count())
+}
+
+/// [`sample_count`] for a raw chunk of any encoding.
+pub fn raw_sample_count(chunk: ChunkView<'_>) -> Result<u16, ChunkError> {
+    let mask = if histogram::has_starts(chunk.encoding) { histogram::COUNT_MASK } else { u16::MAX };
+    Ok(sample_count(chunk.data)? & mask)
 }
 
 /// Appends the samples of an XOR chunk within `start_ms..=end_ms` to the two columns. After an

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 
 use proto::MatchOp;
-use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
 
-use super::{ABSENT, Row, RowLabels, Run, Sink, any_present, present};
+use super::{ABSENT, METADATA_LABELS, Row, RowLabels, Run, Sink, any_present, present};
 use crate::error::QueryError;
 use crate::functions::Window;
 use crate::plan::Grid;
@@ -63,8 +62,7 @@ impl Run<'_> {
             _ => return RowLabels::new(),
         };
         let mut required: BTreeMap<&str, &str> = BTreeMap::new();
-        let of_metric = [METRIC_NAME, TEMPORALITY_LABEL];
-        for matcher in selector.matchers.iter().filter(|m| !of_metric.contains(&m.name())) {
+        for matcher in selector.matchers.iter().filter(|m| !METADATA_LABELS.contains(&m.name())) {
             if required.contains_key(matcher.name()) {
                 // The name stays in the map, so that no further `=` matcher adds it again.
                 required.insert(matcher.name(), "");

@@ -21,6 +21,9 @@ pub(super) fn arithmetic(op: BinaryOp, a: f64, b: f64) -> f64 {
         BinaryOp::Mod => a % b,
         BinaryOp::Pow => a.powf(b),
         BinaryOp::Atan2 => a.atan2(b),
+        BinaryOp::BitAnd => bitwise(a, b, |a, b| a & b),
+        BinaryOp::BitOr => bitwise(a, b, |a, b| a | b),
+        BinaryOp::BitXor => bitwise(a, b, |a, b| a ^ b),
         BinaryOp::Equal
         | BinaryOp::NotEqual
         | BinaryOp::Less
@@ -33,6 +36,13 @@ pub(super) fn arithmetic(op: BinaryOp, a: f64, b: f64) -> f64 {
         | BinaryOp::Or
         | BinaryOp::Unless => f64::NAN,
     }
+}
+
+/// NaN unless both are whole numbers from 0 to 2⁵³ - 1, whose bits a float has exactly.
+#[inline]
+fn bitwise(a: f64, b: f64, combine: impl Fn(i64, i64) -> i64) -> f64 {
+    let bits = |value: f64| Some(value as i64).filter(|it| *it as f64 == value && it >> 53 == 0);
+    bits(a).zip(bits(b)).map_or(f64::NAN, |(a, b)| combine(a, b) as f64)
 }
 
 /// Whether a comparison holds.

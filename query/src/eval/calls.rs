@@ -2,7 +2,7 @@
 
 use super::anchored_smoothed::check_arguments;
 use super::each_series::Seen;
-use super::kernels::{self, Call, Scratch, seconds};
+use super::kernels::{self, Call, Scratch, Strategy, seconds};
 use super::mixed::Output;
 use super::mixed::downsampled::{self, Temporality};
 use super::ranges::RangeRow;
@@ -14,7 +14,7 @@ use crate::annotations::NoteSet;
 use crate::error::QueryError;
 use crate::functions::{Function, Kind, Window};
 use crate::histogram_column::HistogramColumn;
-use crate::numbers::{go_float, go_max, go_min};
+use crate::numbers::{go_float, go_general, go_max, go_min};
 use crate::plan::Grid;
 use crate::queryable::Columns;
 use crate::syntax::{Expr, ExprKind, Selector, quote};
@@ -179,7 +179,8 @@ impl Run<'_> {
         args: &[Expr],
         grid: Grid,
     ) -> Result<[Scalar; 2], QueryError> {
-        let mut params = [Scalar::Constant(0.0), Scalar::Constant(0.0)];
+        let default = if function == Window::Integral { 2.0 } else { 0.0 };
+        let mut params = [Scalar::Constant(default), Scalar::Constant(0.0)];
         let range = function.range_argument();
         let others = args.iter().enumerate().filter(|(i, _)| *i != range);
         for (param, (_, arg)) in params.iter_mut().zip(others) {
@@ -198,6 +199,15 @@ impl Run<'_> {
             Window::Quantile => {
                 let quantiles = present(&row.values).map(|(step, _)| call.params[0].at(step));
                 self.warn_bad_quantiles(args[0].span.start, quantiles);
+            }
+            Window::Integral if let Some(arg) = args.get(1) => {
+                let numbers = present(&row.values).map(|(step, _)| call.params[0].at(step));
+                for number in numbers.filter(|number| Strategy::of(*number).is_none()) {
+                    let number = go_general(number);
+                    let text =
+                        format!("strategy should be 0, 1, or 2 (default), using 2, got {number}");
+                    self.notes.warn(&self.plan.query, arg.span.start, &text);
+                }
             }
             Window::Rate | Window::Increase => {
                 let name = self.metric_name(row.labels);

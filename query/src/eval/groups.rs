@@ -1,10 +1,9 @@
 //! Groups series by some of their labels. Only label ids are compared, not strings.
 
 use proto::KeyedMap;
-use proto::labels::{METRIC_NAME, TEMPORALITY_LABEL};
 use serde::{Deserialize, Serialize};
 
-use super::{LabelTable, RowLabels, Run};
+use super::{LabelTable, METADATA_LABELS, RowLabels, Run};
 use crate::dictionary::{NameId, PairId};
 use crate::syntax::Matching;
 
@@ -38,19 +37,15 @@ pub(super) struct Keying {
 }
 
 impl Keying {
-    /// Keys of an aggregation. `without` also leaves out the metric's name and temporality, but not
-    /// its type and unit.
+    /// Keys of an aggregation. `without` also leaves out the labels that describe the metric.
     pub(super) fn grouping(run: &mut Run<'_>, labels: &[String], without: bool) -> Keying {
-        let metric: &[&str] = if without { &[METRIC_NAME, TEMPORALITY_LABEL] } else { &[] };
+        let metric: &[&str] = if without { &METADATA_LABELS } else { &[] };
         Keying::new(run, labels.iter().map(String::as_str).chain(metric.iter().copied()), without)
     }
 
-    /// Keys of a vector match. `ignoring` also leaves out the metric's name and temporality, but
-    /// not its type.
+    /// Keys of a vector match. `ignoring` is like `without`.
     pub(super) fn matching(run: &mut Run<'_>, matching: &Matching) -> Keying {
-        let metric: &[&str] = if matching.on { &[] } else { &[METRIC_NAME, TEMPORALITY_LABEL] };
-        let labels = matching.labels.iter().map(String::as_str);
-        Keying::new(run, labels.chain(metric.iter().copied()), !matching.on)
+        Keying::grouping(run, &matching.labels, !matching.on)
     }
 
     pub(super) fn only(run: &mut Run<'_>, labels: &[&str]) -> Keying {

@@ -9,7 +9,7 @@ use smallvec::SmallVec;
 
 use super::groups::{Groups, Keying};
 use super::labels::with_label;
-use super::{Matrix, Row, RowLabels, Run, SAME_LABELSET, Sink, is_present};
+use super::{Matrix, RowLabels, Run, SAME_LABELSET, Sink, is_present};
 use crate::dictionary::{NameId, PairId};
 use crate::error::QueryError;
 use crate::plan::Grid;
@@ -84,23 +84,14 @@ impl Run<'_> {
         selector: &Selector,
         grid: Grid,
     ) -> Result<InfoSeries, QueryError> {
-        let identifying = IDENTIFYING.map(|name| self.names.intern_name(name));
-        let mut wanted: [FixedSet<PairId>; 2] = Default::default();
-        for series in 0..base.len() {
-            if self.is_info_metric(selector, base.labels(series)) {
-                continue;
-            }
-            for pair in base.labels(series) {
-                let name = self.names.name_of(*pair);
-                if let Some(at) = identifying.iter().position(|i| *i == name) {
-                    wanted[at].insert(*pair);
-                }
-            }
-        }
+        let keying = Keying::only(self, &IDENTIFYING);
+        let plain = (0..base.len()).filter(|at| !self.is_info_metric(selector, base.labels(*at)));
+        let keys = plain.map(|series| keying.key(self, base.labels(series)));
+        let wanted = FixedSet::from_iter(keys.filter(|key| !key.is_empty()));
         let mut matrix = Matrix::new(grid.count);
-        if wanted.iter().any(|values| !values.is_empty()) {
+        if !wanted.is_empty() {
             self.instant_rows(selector, grid, Some(time_of_float), &mut |run, row| {
-                if !wanted.iter().all(|values| has_one_of(&row, values)) {
+                if !wanted.contains(&keying.key(run, row.labels)) {
                     return Ok(());
                 }
                 match row.values.contains(&HISTOGRAM) {
@@ -111,11 +102,15 @@ impl Run<'_> {
         }
         let others = selector.matchers.iter().filter(|m| m.name() != METRIC_NAME);
         let data = others.map(|m| (self.names.intern_name(m.name()), m.clone())).collect();
-        Ok(self.grouped(matrix, data))
+        Ok(self.grouped(matrix, keying, data))
     }
 
-    fn grouped(&mut self, matrix: Matrix, data: Vec<(NameId, Matcher)>) -> InfoSeries {
-        let keying = Keying::only(self, &IDENTIFYING);
+    fn grouped(
+        &mut self,
+        matrix: Matrix,
+        keying: Keying,
+        data: Vec<(NameId, Matcher)>,
+    ) -> InfoSeries {
         let mut groups = Groups::default();
         let mut of_group: Vec<ByMetric> = Vec::new();
         for series in 0..matrix.len() {
@@ -225,7 +220,7 @@ impl Run<'_> {
         for pair in chosen.iter().flat_map(|info| infos.matrix.labels(*info)) {
             let name = self.names.name_of(*pair);
             let asked = infos.data.is_empty() || infos.data.iter().any(|(n, _)| *n == name);
-            if self.names.name(name) == METRIC_NAME || !asked {
+            if self.is_metadata(name) || !asked {
                 continue;
             }
             if added.get(&name).is_some_and(|other| other != pair) {
@@ -276,9 +271,4 @@ impl Run<'_> {
         }
         Ok(())
     }
-}
-
-/// Whether a row has one of these labels, or there are none.
-fn has_one_of(row: &Row<'_>, wanted: &FixedSet<PairId>) -> bool {
-    wanted.is_empty() || row.labels.iter().any(|pair| wanted.contains(pair))
 }

@@ -63,10 +63,9 @@ impl Run<'_> {
             return Ok(());
         }
         let swapped = matching.cardinality == Cardinality::OneToMany;
-        let (many, one) = if swapped { (right, left) } else { (left, right) };
-        // As in Prometheus, group_right swaps the fills together with the vectors.
-        let many_fill = matching.fill_left;
-        let one_fill = matching.fill_right;
+        let (left, right) = ((left, matching.fill_left), (right, matching.fill_right));
+        let ((many, many_fill), (one, one_fill)) =
+            if swapped { (right, left) } else { (left, right) };
         let keying = Keying::matching(self, matching);
         let include = matching.include.iter().map(|name| self.names.intern_name(name)).collect();
         let join = Join { operation, matching, keying, include, many, one, many_fill, one_fill };
@@ -83,7 +82,7 @@ impl Run<'_> {
         let many = self.members(&mut groups, join, &join.many);
         let all: Vec<usize> = (0..join.many.len()).collect();
         let mut many_present = steps_present(&join.many, &all);
-        if join.many_fill.is_some() {
+        if join.many_fill.is_some() || join.one_fill.is_some() {
             many_present.fill(true);
         }
         let mut out = Matrix::new(grid.count);
@@ -185,7 +184,7 @@ impl Run<'_> {
                 self.join_values(
                     join,
                     Partner::of(&join.many, *many),
-                    Partner { labels: &[], histograms: &none },
+                    Partner { labels: key, histograms: &none },
                     |step| (join.many.at(*many, step), fills[step]),
                     out,
                 )?;
@@ -269,11 +268,12 @@ impl Run<'_> {
     }
 
     /// Whether the result of a one-to-one match keeps a label: it must be one that the match is on.
-    /// `ignoring` also keeps the labels of the metric.
+    /// `ignoring` also keeps the labels of the metric that it does not list.
     fn stays(&self, pair: PairId, join: &Join<'_>) -> bool {
         let name = self.names.name_of(pair);
         let named = join.keying.names.contains(name);
-        if join.matching.on { named } else { !named || self.is_metadata(name) }
+        let is_listed = || join.matching.labels.iter().any(|it| it == self.names.name(name));
+        if join.matching.on { named } else { !named || self.is_metadata(name) && !is_listed() }
     }
 }
 
@@ -301,7 +301,8 @@ fn check_unique_many(join: &Join<'_>, many: &[usize], ones: &[usize]) -> Result<
     }
     for step in 0..join.many.steps() {
         let many = many.iter().filter(|index| is_present(join.many.at(**index, step)));
-        let has_partner = ones.iter().any(|index| is_present(join.one.at(*index, step)));
+        let has_partner = join.one_fill.is_some()
+            || ones.iter().any(|index| is_present(join.one.at(*index, step)));
         if has_partner && many.count() > 1 {
             return Err(QueryError::execution(MANY_TO_ONE));
         }

@@ -5,11 +5,13 @@
 //! of any width.
 
 mod anchored_rate;
+mod integral;
 mod over_time;
 mod rate;
 mod regression;
 
 pub(super) use anchored_rate::{Point, ends, increase_of, interpolated, share_between};
+pub(super) use integral::Strategy;
 pub(super) use over_time::quantile;
 pub(super) use rate::{CounterIncrease, Extent, is_change};
 
@@ -31,7 +33,7 @@ pub(super) struct Call<'q> {
     pub windows: Windows<'q>,
     /// Times of the steps.
     pub grid: Grid,
-    /// The scalar arguments, followed by zeros.
+    /// The scalar arguments, or their defaults.
     pub params: [Scalar; 2],
     /// See [`crate::queryable::Substitute::continues`].
     pub continues: [bool; 2],
@@ -43,6 +45,8 @@ pub(super) struct Scratch {
     /// Prefix sums.
     sums: Vec<f64>,
     resets: rate::Resets,
+    /// The area between each two samples.
+    areas: Vec<kahan::Sum>,
     /// The windows of the previous series.
     layout: rate::Layout,
     /// The same for downsampled values.
@@ -90,6 +94,7 @@ pub(super) fn compute(call: &Call, columns: &Columns, scratch: &mut Scratch, out
         }
         Quantile => over_time::quantiles(call, columns, &mut scratch.values, out),
         Mad => over_time::absolute_deviations(call, columns, &mut scratch.values, out),
+        Integral => integral::integrals(call, columns, &mut scratch.areas, out),
         Sum => each_window(call, columns, |range| kahan::Sum::of(&values[range]), out),
         Avg if !columns.counts.is_empty() => mean_of_means(call, columns, out),
         Count if !columns.counts.is_empty() => {

@@ -152,7 +152,9 @@ pub(super) fn compute(call: &Call, columns: &Columns, scratch: &mut Scratch, mut
             folded(samples, Mean::of, HistogramFold::mean, notes)
         }),
         Deriv | PredictLinear | Smoothing | Min | Max | Quantile | Stddev | Stdvar | Mad
-        | TimeOfMin | TimeOfMax => over_floats(call, columns, history, scratch, &mut out),
+        | Integral | TimeOfMin | TimeOfMax => {
+            over_floats(call, columns, history, scratch, &mut out)
+        }
     }
 }
 

@@ -2,15 +2,18 @@
 //! the query. Series that have equal labels after that are merged.
 
 use super::{METADATA_LABELS, Matrix, Row, RowLabels, Run, SAME_LABELSET, Sink};
-use crate::dictionary::{NameId, PairId};
+use crate::dictionary::{Interner, NameId, PairId};
 use crate::error::QueryError;
 use crate::functions::{Kind, Window};
 use crate::plan::Plan;
+use crate::queryable::SeriesSet;
 use crate::syntax::{BinaryOp, Expr, ExprKind, Type};
 
 impl Plan {
-    /// Whether rows of this expression may have equal labels, so that they must be merged.
-    pub(crate) fn may_collide(&self, expr: &Expr) -> bool {
+    /// Whether rows of this expression may have equal labels, so that they must be merged. With
+    /// `mixes_types`, series of one name may differ only in their type or unit.
+    pub(crate) fn may_collide(&self, expr: &Expr, mixes_types: bool) -> bool {
+        let has_one_name = |expr| !mixes_types && has_one_name(expr);
         let drops_at_once = !self.options.delayed_name_removal;
         match &expr.kind {
             ExprKind::Call { function, args } => match function.kind {
@@ -66,21 +69,6 @@ impl Plan {
 }
 
 impl Run<'_> {
-    /// Merges the rows of an expression that [may collide](Plan::may_collide). As in Prometheus,
-    /// the rows of a window function must not be equal even if they have values at different steps.
-    pub(super) fn merged_rows(
-        &mut self,
-        expr: &Expr,
-        matrix: Matrix,
-    ) -> Result<Matrix, QueryError> {
-        let is_window = matches!(&expr.kind, ExprKind::Call { function, .. }
-            if matches!(function.kind, Kind::Window(_)));
-        if is_window && matrix.has_equal_labels() {
-            return Err(QueryError::execution(SAME_LABELSET));
-        }
-        self.merged(matrix)
-    }
-
     /// Merges rows with equal labels. Fails if two of them have a value at the same step.
     pub(super) fn merged(&mut self, matrix: Matrix) -> Result<Matrix, QueryError> {
         matrix.merge_equal_labels().map_err(|_| QueryError::execution(SAME_LABELSET))
@@ -133,6 +121,23 @@ impl Run<'_> {
     pub(super) fn metric_name(&self, labels: &[PairId]) -> &str {
         self.names.value_of(labels, self.metadata[0])
     }
+}
+
+/// Whether a selector has found one metric with two types or units, as after a sender has begun to
+/// add these labels. The rows of legs may be such series too.
+pub(super) fn mixes_types(sets: &[SeriesSet], has_legs: bool, names: &Interner) -> bool {
+    let [name, kind, unit] = [0, 1, 2].map(|at| names.find_name(METADATA_LABELS[at]));
+    if kind.is_none() && unit.is_none() {
+        return false;
+    }
+    has_legs
+        || sets.iter().any(|set| {
+            let mut all = set.batches.iter().flat_map(|batch| {
+                let labels = (0..batch.len()).map(|index| batch.labels(index));
+                labels.map(|labels| [name, kind, unit].map(|it| names.pair_of(labels, it?)))
+            });
+            all.next().is_some_and(|first| all.any(|other| other[0] == first[0] && other != first))
+        })
 }
 
 /// Whether all series of an expression have the same metric name, so that dropping it makes no two

@@ -5,7 +5,6 @@ use super::kernels::seconds;
 use super::{Reservation, Run, present};
 use crate::error::QueryError;
 use crate::functions::Kind;
-use crate::numbers::{go_max, go_min};
 use crate::plan::{Grid, QueryKind};
 use crate::syntax::{Expr, ExprKind};
 
@@ -87,7 +86,8 @@ impl Run<'_> {
             Kind::MinOf | Kind::MaxOf => {
                 let a = self.scalar(&args[0], grid)?;
                 let b = self.scalar(&args[1], grid)?;
-                a.zip(b, if matches!(kind, Kind::MinOf) { go_min } else { go_max })
+                let loses = if matches!(kind, Kind::MinOf) { f64::gt } else { f64::lt };
+                a.zip(b, |a, b| if a.is_nan() || loses(&a, &b) { b } else { a })
             }
             Kind::Scalar => self.scalar_of_vector(&args[0], grid)?,
             _ => return Err(QueryError::execution("the function yields no scalar")),

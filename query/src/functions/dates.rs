@@ -28,14 +28,13 @@ pub fn rfc3339(seconds: i64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}Z")
 }
 
-/// Days since the epoch. As in Prometheus, fractions of a second are truncated towards zero. The
-/// cast saturates.
+/// Days since the epoch. The cast saturates.
 fn days(seconds: f64) -> i64 {
-    (seconds as i64).div_euclid(DAY_SECONDS)
+    (seconds.floor() as i64).div_euclid(DAY_SECONDS)
 }
 
 fn second_of_day(seconds: f64) -> i64 {
-    (seconds as i64).rem_euclid(DAY_SECONDS)
+    (seconds.floor() as i64).rem_euclid(DAY_SECONDS)
 }
 
 pub(super) fn minute(seconds: f64) -> f64 {
@@ -88,7 +87,7 @@ mod tests {
         }
         assert_eq!(day_of_year(1_483_191_420.0), 366.0);
         assert_eq!(hour(-1.0), 23.0);
-        assert_eq!((minute(-0.5), minute(-60.5), hour(-0.5)), (0.0, 59.0, 0.0));
+        assert_eq!((minute(-0.5), minute(-60.5), hour(-0.5)), (59.0, 58.0, 23.0));
         assert_eq!(day_of_week(0.0), 4.0);
     }
 

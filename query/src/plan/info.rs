@@ -1,5 +1,5 @@
 //! Completes the calls of info(): the second argument becomes the selector of the info series, with
-//! a metric name and with the time shift of the first argument.
+//! a metric name and with the time shift that all selectors of the first argument share.
 
 use std::sync::LazyLock;
 
@@ -7,7 +7,7 @@ use proto::labels::METRIC_NAME;
 use proto::{MatchOp, Matcher};
 
 use crate::functions::Kind;
-use crate::syntax::{At, Expr, ExprKind, Selector, Span, TimeShift};
+use crate::syntax::{At, Expr, ExprKind, Selector, Span, TimeShift, Type};
 
 /// The info metric of calls that name none.
 const TARGET_INFO: &str = "target_info";
@@ -37,7 +37,7 @@ fn complete_below(expr: &mut Expr, next_id: &mut usize) {
     if let ExprKind::Call { function, args } = &mut expr.kind
         && matches!(function.kind, Kind::Info)
     {
-        let (at, offset_ms) = reference(&args[0]).unwrap_or_default();
+        let (at, offset_ms) = reference(&args[0], (None, 0)).unwrap_or_default();
         let shift = TimeShift { at, offset_ms, offset: None };
         let (id, matchers, span) = match args.get(1).map(|arg| (&arg.kind, arg.span)) {
             Some((ExprKind::Selector(asked), span)) => (asked.id, effective(&asked.matchers), span),
@@ -70,24 +70,34 @@ fn effective(matchers: &[Matcher]) -> Vec<Matcher> {
     out
 }
 
-/// `@` and offset of the first selector. Without an `@` of its own it has that of the innermost
-/// subquery with one, and the offsets of the subqueries up to there are added.
-fn reference(expr: &Expr) -> Option<(Option<At>, i64)> {
+/// An `@`, and an offset in milliseconds.
+type Reference = (Option<At>, i64);
+
+/// The time at which all series of an expression are read, if they share one. `outer` is that of
+/// the subqueries around it.
+fn reference(expr: &Expr, outer: Reference) -> Option<Reference> {
+    let shifted = |shift: &TimeShift| match shift.at {
+        Some(_) => (shift.at, shift.offset_ms),
+        None => (outer.0, outer.1.saturating_add(shift.offset_ms)),
+    };
     match &expr.kind {
         ExprKind::Selector(selector) | ExprKind::Range { selector, .. } => {
-            Some((selector.shift.at, selector.shift.offset_ms))
+            Some(match shifted(&selector.shift) {
+                (Some(At::Timestamp(ms)), offset_ms) => {
+                    (Some(At::Timestamp(ms.saturating_sub(offset_ms))), 0)
+                }
+                other => other,
+            })
         }
-        ExprKind::Subquery { expr, shift, .. } => {
-            let (at, offset_ms) = reference(expr)?;
-            match at {
-                Some(_) => Some((at, offset_ms)),
-                None => Some((shift.at, offset_ms.saturating_add(shift.offset_ms))),
-            }
+        ExprKind::Subquery { expr, shift, .. } => reference(expr, shifted(shift)),
+        ExprKind::Call { function, args } if matches!(function.kind, Kind::Info) => {
+            reference(&args[0], outer)
         }
-        ExprKind::Aggregate { expr, param, .. } => {
-            reference(expr).or_else(|| param.as_deref().and_then(reference))
+        _ => {
+            let has_series = |it: &&Expr| matches!(it.value_type(), Type::Vector | Type::Matrix);
+            let mut all = expr.children().filter(has_series).map(|child| reference(child, outer));
+            all.next()?.filter(|first| all.all(|other| other == Some(*first)))
         }
-        _ => expr.children().find_map(reference),
     }
 }
 
@@ -107,18 +117,26 @@ mod tests {
             ("info(a)", "info(a, {__name__=\"target_info\"})"),
             (
                 "info(a @ 5 offset 1m, {b=\"c\"})",
-                "info(a @ 5.000 offset 1m, {__name__=\"target_info\",b=\"c\"} @ 5.000 offset 1m)",
+                "info(a @ 5.000 offset 1m, {__name__=\"target_info\",b=\"c\"} @ -55.000)",
             ),
             ("info(a, {__name__!=\"b\"})", "info(a, {__name__!=\"b\",__name__=~\".+_info\"})"),
             ("info(a, {__name__=\"b\"})", "info(a, {__name__=\"b\"})"),
         ] {
             assert_eq!(completed(query), wanted);
         }
-        assert_eq!(
-            completed("info(sum_over_time((a offset 1s + b @ 7)[5m:] offset 2s))"),
-            "info(sum_over_time((a offset 1s + b @ 7.000)[5m:] offset 2s), \
-             {__name__=\"target_info\"} offset 3s)"
-        );
+    }
+
+    #[test]
+    fn the_info_series_are_shifted_only_as_all_inputs_are() {
+        for (input, shift) in [
+            ("sum_over_time((a offset 1s + b offset 1s)[5m:] offset 2s)", " offset 3s"),
+            ("a @ 7 * scalar(b) or b @ 8 offset 1s", " @ 7.000"),
+            ("a offset 1s + b", ""),
+            ("a @ 7 or vector(1)", ""),
+        ] {
+            let found = completed(&format!("info({input})"));
+            assert!(found.ends_with(&format!("\"target_info\"}}{shift})")), "{found}");
+        }
     }
 
     #[test]

@@ -146,7 +146,7 @@ impl Plan {
     }
 
     fn may_collide_within(&self, expr: &Expr) -> bool {
-        self.may_collide(expr) || expr.children().any(|child| self.may_collide_within(child))
+        self.may_collide(expr, false) || expr.children().any(|child| self.may_collide_within(child))
     }
 
     /// A plan with only the requests of these selectors.

@@ -18,8 +18,9 @@ const COMPARING: [&str; 8] = [
 /// downsampled value may lie anywhere in its window, so the range must be one window longer than
 /// these values.
 pub(super) fn of_range(function: &str, range_ms: i64) -> i64 {
-    // The last two values may be seconds apart, and yet stand for a whole window.
-    if matches!(function, "irate" | "idelta") {
+    // The last two values may be seconds apart, and yet stand for a whole window. An area
+    // between the means of windows would lack one window.
+    if matches!(function, "irate" | "idelta" | "integral") {
         return 0;
     }
     let values = if COMPARING.contains(&function) { 2 } else { 1 };
@@ -49,6 +50,12 @@ impl SelectRequest {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_integral_needs_raw_samples() {
+        assert_eq!(of_range("integral", 86_400_000), 0);
+        assert_eq!(of_subquery("integral", 86_400_000, 3_600_000), 0);
+    }
 
     #[test]
     fn a_rate_over_a_subquery_needs_a_value_for_each_step() {

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use crate::functions::Kind;
-use crate::syntax::{Expr, ExprKind};
+use crate::functions::{Kind, Window};
+use crate::syntax::{AggregateOp, BinaryOp, Expr, ExprKind};
 
-/// Ids of the selectors within functions of count and sum. Quantiles, trims and subqueries in
-/// between need the buckets; subqueries because resets are found by comparing their results.
+/// Ids of the selectors within functions of count and sum. Those in a subquery keep their buckets,
+/// because resets are found by comparing its results.
 pub(super) fn of_statistics(expr: &Expr) -> BTreeSet<usize> {
     let mut ids = BTreeSet::new();
     collect(expr, false, &mut ids);
@@ -22,40 +22,39 @@ fn collect(expr: &Expr, wanted: bool, ids: &mut BTreeSet<usize>) {
             return;
         }
         ExprKind::Subquery { .. } => return,
-        ExprKind::Binary { op, .. } if op.is_trim() => return,
-        ExprKind::Call { function, .. } => match function.kind {
-            Kind::HistogramQuantile | Kind::HistogramQuantiles | Kind::HistogramFraction => return,
-            Kind::HistogramNumber { statistics_only, .. } => wanted || statistics_only,
-            Kind::Math(_)
-            | Kind::Date(_)
-            | Kind::Window(_)
-            | Kind::Clamp
-            | Kind::ClampMin
-            | Kind::ClampMax
-            | Kind::Round
-            | Kind::Time
-            | Kind::Pi
-            | Kind::QueryStart
-            | Kind::QueryEnd
-            | Kind::QueryRange
-            | Kind::QueryStep
-            | Kind::MinOf
-            | Kind::MaxOf
-            | Kind::Scalar
-            | Kind::Vector
-            | Kind::Timestamp
-            | Kind::StartTimestamp
-            | Kind::Absent
-            | Kind::AbsentOverTime
-            | Kind::Info
-            | Kind::LabelReplace
-            | Kind::LabelJoin
-            | Kind::Sort { .. }
-            | Kind::SortByLabel { .. } => wanted,
-        },
-        _ => wanted,
+        ExprKind::Call { function, .. }
+            if let Kind::HistogramNumber { statistics_only, .. } = function.kind =>
+        {
+            statistics_only
+        }
+        kind => wanted && ignores_buckets(kind),
     };
     expr.children().for_each(|child| collect(child, wanted, ids));
+}
+
+/// Whether an operation is known to give the same counts and sums without buckets. `+` and `-` do
+/// not: they drop a point whose reset hints conflict, and hints replace the buckets.
+fn ignores_buckets(kind: &ExprKind) -> bool {
+    use AggregateOp::{Avg, Count, Group, LimitRatio, Limitk, Sum};
+    use BinaryOp::{And, Div, Mul, Or, Unless};
+    use Window::{Delta, First, Idelta, Increase, Irate, Last, Rate};
+    match kind {
+        ExprKind::Paren(_) | ExprKind::Unary { .. } => true,
+        ExprKind::Binary { op, .. } => matches!(op, Mul | Div | And | Or | Unless),
+        ExprKind::Aggregate { op, .. } => {
+            matches!(op, Sum | Avg | Count | Group | Limitk | LimitRatio)
+        }
+        ExprKind::Call { function, .. } => matches!(
+            function.kind,
+            Kind::Window(Rate | Increase | Irate | Delta | Idelta | First | Last)
+                | Kind::Window(Window::Sum | Window::Avg)
+                | Kind::LabelReplace
+                | Kind::LabelJoin
+                | Kind::SortByLabel { .. }
+                | Kind::Info
+        ),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -69,7 +68,8 @@ mod tests {
             ("histogram_count(sum(rate(x[5m])))", 1),
             ("histogram_sum(x) / histogram_count(y)", 2),
             ("histogram_stddev(x) + x", 0),
-            ("histogram_quantile(0.9, histogram_count(x))", 0),
+            ("histogram_count(x + y) or histogram_count(x == y)", 0),
+            ("histogram_count(x / histogram_stddev(y) * changes(z[5m]))", 1),
             ("histogram_count(x </ 1)", 0),
             ("histogram_count(rate(x[5m:1m]))", 0),
         ] {

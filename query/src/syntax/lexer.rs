@@ -1,11 +1,15 @@
 //! Splits the text into tokens, one at a time as the parser needs them.
 
+use std::sync::LazyLock;
+
+use proto::{MatchOp, Matcher};
+
 use super::operators::{AggregateOp, BinaryOp};
 use super::{ParseError, Span, literals};
 
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Token {
-    /// A name or keyword. It may contain `:`.
+    /// A name or keyword. It may contain `:`, dots and the letters of any script.
     Word(String),
     /// A number or duration.
     Number {
@@ -126,7 +130,7 @@ impl<'q> Lexer<'q> {
         let Some(first) = rest.chars().next() else { return Ok((Token::End, 0)) };
         let dot_number = first == '.' && rest[1..].starts_with(|c: char| c.is_ascii_digit());
         match first {
-            'a'..='z' | 'A'..='Z' | '_' => Ok(self.word(rest)),
+            _ if begins_name(first) => Ok(self.word(rest)),
             ':' if !self.colon_splits => Ok(self.word(rest)),
             '"' | '\'' | '`' => {
                 let (length, value) = literals::string(rest).map_err(|text| self.error(text))?;
@@ -151,10 +155,21 @@ impl<'q> Lexer<'q> {
     fn word(&self, rest: &str) -> (Token, usize) {
         let end = rest.find(|c: char| match c {
             ':' => self.colon_splits,
-            _ => !c.is_ascii_alphanumeric() && c != '_',
+            _ => !begins_name(c) && !c.is_ascii_digit() && c != '.',
         });
         let length = end.unwrap_or(rest.len());
         (Token::Word(rest[..length].to_owned()), length)
+    }
+}
+
+/// Whether it is a letter or `_`. [`char::is_alphabetic`] also takes some marks and numerals.
+fn begins_name(c: char) -> bool {
+    static LETTER: LazyLock<Matcher> = LazyLock::new(|| {
+        Matcher::new("letter", MatchOp::Regex, r"\p{L}").expect("the pattern is valid")
+    });
+    match c.is_ascii() {
+        true => c.is_ascii_alphabetic() || c == '_',
+        false => LETTER.matches(c.encode_utf8(&mut [0; 4])),
     }
 }
 

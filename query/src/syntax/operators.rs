@@ -17,6 +17,9 @@ pub enum BinaryOp {
     Mod,
     Pow,
     Atan2,
+    BitAnd,
+    BitOr,
+    BitXor,
     Equal,
     NotEqual,
     Less,
@@ -31,7 +34,8 @@ pub enum BinaryOp {
 }
 
 impl BinaryOp {
-    const NAMES: [(&'static str, BinaryOp); 18] = [
+    /// All operators, with their names.
+    pub const NAMES: [(&'static str, BinaryOp); 21] = [
         ("+", BinaryOp::Add),
         ("-", BinaryOp::Sub),
         ("*", BinaryOp::Mul),
@@ -39,6 +43,9 @@ impl BinaryOp {
         ("%", BinaryOp::Mod),
         ("^", BinaryOp::Pow),
         ("atan2", BinaryOp::Atan2),
+        ("bitand", BinaryOp::BitAnd),
+        ("bitor", BinaryOp::BitOr),
+        ("bitxor", BinaryOp::BitXor),
         ("==", BinaryOp::Equal),
         ("!=", BinaryOp::NotEqual),
         ("<", BinaryOp::Less),
@@ -71,7 +78,7 @@ impl BinaryOp {
     /// Whether its result is a new metric, as it computes new values.
     pub fn makes_metric(self) -> bool {
         use BinaryOp::*;
-        matches!(self, Add | Sub | Mul | Div | Mod | Pow | Atan2)
+        matches!(self, Add | Sub | Mul | Div | Mod | Pow | Atan2 | BitAnd | BitOr | BitXor)
     }
 
     /// Whether it is a comparison.
@@ -94,7 +101,7 @@ impl BinaryOp {
             Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual => 3,
             TrimUpper | TrimLower => 3,
             Add | Sub => 4,
-            Mul | Div | Mod | Atan2 => 5,
+            Mul | Div | Mod | Atan2 | BitAnd | BitOr | BitXor => 5,
             Pow => 6,
         }
     }
@@ -127,7 +134,8 @@ pub enum AggregateOp {
 }
 
 impl AggregateOp {
-    const NAMES: [(&'static str, AggregateOp); 14] = [
+    /// All operators, with their names.
+    pub const NAMES: [(&'static str, AggregateOp); 14] = [
         ("sum", AggregateOp::Sum),
         ("avg", AggregateOp::Avg),
         ("count", AggregateOp::Count),

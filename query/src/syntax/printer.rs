@@ -91,17 +91,19 @@ fn separated<T: Display>(f: &mut Formatter<'_>, items: &[T], separator: &str) ->
 }
 
 fn selector_text(f: &mut Formatter<'_>, selector: &Selector, range: Option<&str>) -> fmt::Result {
-    f.write_str(selector.name.as_deref().unwrap_or(""))?;
+    // Other names become a matcher, which programs before Prometheus 3.17 read too.
+    let name = selector.name.as_deref().filter(|name| name.is_ascii() && !name.contains('.'));
+    f.write_str(name.unwrap_or(""))?;
     let mut matchers: Vec<String> = selector
         .matchers
         .iter()
         .filter(|matcher| {
             let named = matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal;
-            !(named && selector.name.as_deref() == Some(matcher.value()))
+            !(named && name == Some(matcher.value()))
         })
         .map(matcher_text)
         .collect();
-    if !matchers.is_empty() || selector.name.is_none() {
+    if !matchers.is_empty() || name.is_none() {
         matchers.sort();
         write!(f, "{{{}}}", matchers.join(","))?;
     }

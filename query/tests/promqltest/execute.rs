@@ -99,11 +99,6 @@ fn variant(storage: &Storage, eval: &Eval, text: &str, time: i64) -> Result<usiz
 fn once(storage: &Storage, eval: &Eval, text: &str, when: When) -> Result<bool, String> {
     let has_value = judged(query(storage, text, when, Splitting::Never), eval, when)?;
     let split = query(storage, text, when, Splitting::Always);
-    // Equal labels are an error in a whole range even if the series never meet.
-    if !has_value && split.is_ok() && matches!(when, When::Range(_)) && text.contains("_over_time")
-    {
-        return Ok(false);
-    }
     judged(split, eval, when).map_err(|error| format!("in pieces: {error}"))?;
     let in_parts = plan_of(storage, text, when)
         .and_then(|plan| workspace::run_in_parts(&storage.store, &plan));

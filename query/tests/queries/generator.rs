@@ -6,14 +6,14 @@ use crate::random::Random;
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[allow(dead_code, reason = "each test uses one")]
 pub enum Language {
-    /// All of Prometheus 3.14.
+    /// All of Prometheus 3.17.
     Whole,
     /// Only those of the stable language.
     Stable,
 }
 
 const STORED_NAMES: &[&str] = &["a", "up", "http_requests_total"];
-const NAMES: &[&str] = &["a:b:c", "sum", "offset", "by", "start", "smoothed"];
+const NAMES: &[&str] = &["a:b:c", "sum", "offset", "by", "start", "smoothed", "a.b.c", "größe"];
 const LABELS: &[&str] = &["job", "le", "on", "bool", "group_left", "_x9", "and"];
 const STRINGS: &[&str] = &["\"\"", "'b'", "`c\\d`", "\"é\\n\\x41\\\"\"", "\".+\"", "\"a|b.*\""];
 const STABLE_STRINGS: &[&str] = &["\"\"", "'b'", "`c`", "\".+\"", "\"a|b.*\""];
@@ -111,6 +111,10 @@ impl Generator {
         if self.whole(4) {
             return format!("info({vector}, {{{}}})", self.matchers());
         }
+        if self.whole(8) {
+            let strategy = self.random.pick(&["", ", 0", ", 1", ", time()"]);
+            return format!("integral({}{strategy})", self.matrix(depth));
+        }
         if self.whole(4) {
             return format!("histogram_quantiles({vector}, \"q\", 0.5, {})", self.scalar(1));
         }
@@ -160,7 +164,7 @@ impl Generator {
 
     fn operator(&mut self) -> String {
         if self.whole(8) {
-            return self.random.pick(&[">/", "</"]).to_owned();
+            return self.random.pick(&[">/", "</", "bitand", "bitor", "bitxor"]).to_owned();
         }
         match self.random.below(4) {
             0 => self.random.pick(SETS).to_owned(),
@@ -196,7 +200,8 @@ impl Generator {
 
     fn labels(&mut self) -> String {
         let count = self.random.below(3);
-        let names: Vec<&str> = (0..count).map(|_| self.random.pick(LABELS)).collect();
+        let mut names: Vec<&str> = (0..count).map(|_| self.random.pick(LABELS)).collect();
+        names.extend(self.whole(6).then_some("service.name"));
         names.join(", ")
     }
 

@@ -6,7 +6,7 @@
 
 use proto::varint::{put_uvarint, take_uvarint};
 
-use super::{ChunkError, ChunkIter, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter};
+use super::{ChunkError, ChunkIter, HistogramIter, has_histograms};
 use crate::series::ChunkView;
 
 /// Thanos' encoding number of downsampled chunks.
@@ -48,7 +48,7 @@ impl<'a> Aggregates<'a> {
     /// The time of the first sample of [`Aggregates::counter`], if that can be read.
     pub fn first_ms(&self) -> Option<i64> {
         let ChunkView { encoding, data, .. } = self.counter?;
-        if [ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM].contains(&encoding) {
+        if has_histograms(encoding) {
             return Some(HistogramIter::new(encoding, data).ok()?.next()?.ok()?.0);
         }
         Some(ChunkIter::new(encoding, data).ok()?.next()?.ok()?.0)

@@ -5,6 +5,9 @@
 //! samples have; then for each sample time, count, count of the zero bucket, sum, and the buckets.
 //! Integers are stored as the change of their change, in varbit; floats as in XOR chunks. A stale
 //! marker ends after its sum.
+//!
+//! Encodings 5 and 6 (`histogram_st.go`) add start timestamps, which are skipped. The bits for
+//! gauges lead the count, and the third byte says which samples are followed by a start timestamp.
 
 pub(super) mod encoder;
 
@@ -18,13 +21,28 @@ use proto::is_stale;
 
 use super::bits::{BitReader, Ended};
 use super::xor::XoredFloat;
+use super::xor2::Starts;
 use super::{ChunkError, check_length, unreadable};
 
 /// Prometheus' encoding number of histograms with integer counts.
 pub const ENCODING_HISTOGRAM: u8 = 2;
 /// Prometheus' encoding number of histograms with float counts.
 pub const ENCODING_FLOAT_HISTOGRAM: u8 = 3;
+/// The same two with start timestamps. They are only read.
+const ENCODING_HISTOGRAM_ST: u8 = 5;
+const ENCODING_FLOAT_HISTOGRAM_ST: u8 = 6;
 
+/// Whether [`HistogramIter`] reads the chunks of an encoding.
+pub fn has_histograms(encoding: u8) -> bool {
+    [ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM].contains(&encoding) || has_starts(encoding)
+}
+
+pub(super) fn has_starts(encoding: u8) -> bool {
+    [ENCODING_HISTOGRAM_ST, ENCODING_FLOAT_HISTOGRAM_ST].contains(&encoding)
+}
+
+/// The bits of the sample count in a chunk with start timestamps.
+pub(super) const COUNT_MASK: u16 = 0x3fff;
 /// Bytes in front of the bits: the sample count and the flags.
 const HEADER_BYTES: usize = 3;
 /// The highest two bits of the flags for gauges.
@@ -40,6 +58,7 @@ pub struct HistogramIter<'a> {
     reader: BitReader<'a>,
     count: u16,
     done: u16,
+    starts: Starts,
     /// The last sample that was read; at first that is sample 0.
     last: Option<Samples>,
 }
@@ -71,7 +90,7 @@ struct Integer {
 impl<'a> HistogramIter<'a> {
     /// Reads the chunk's first sample.
     pub fn new(encoding: u8, data: &'a [u8]) -> Result<HistogramIter<'a>, ChunkError> {
-        if ![ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM].contains(&encoding) {
+        if !has_histograms(encoding) {
             return Err(unreadable(encoding));
         }
         check_length(data)?;
@@ -79,18 +98,24 @@ impl<'a> HistogramIter<'a> {
             return Err(ChunkError::Truncated { sample: 0, samples: 0 });
         };
         let count = u16::from_be_bytes([*high, *low]);
+        let (count, flags, starts) = match has_starts(encoding) {
+            true => (count & COUNT_MASK, high, Starts::of(*flags)),
+            false => (count, flags, Starts::of(0)),
+        };
         let mut reader = BitReader::new(bits);
         let mut last = None;
         if count > 0 {
             let layout = Layout::read(&mut reader).map_err(|Ended| cut_short(0, count))?;
             let layout = layout.histogram(flags >> 6 == GAUGE)?;
             let first = match encoding {
-                ENCODING_HISTOGRAM => Numbers::first(layout, &mut reader).map(Samples::Integers),
+                ENCODING_HISTOGRAM | ENCODING_HISTOGRAM_ST => {
+                    Numbers::first(layout, &mut reader).map(Samples::Integers)
+                }
                 _ => Numbers::first(layout, &mut reader).map(Samples::Floats),
             };
             last = Some(first.map_err(|Ended| cut_short(0, count))?);
         }
-        Ok(HistogramIter { reader, count, done: 0, last })
+        Ok(HistogramIter { reader, count, done: 0, starts, last })
     }
 }
 
@@ -103,7 +128,9 @@ impl Iterator for HistogramIter<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         let last = self.last.as_mut().filter(|_| self.done < self.count)?;
-        if self.done > 0 && last.advance(&mut self.reader).is_err() {
+        let is_cut_short = self.done > 0 && last.advance(&mut self.reader).is_err()
+            || self.starts.skip(&mut self.reader, self.done).is_err();
+        if is_cut_short {
             self.last = None;
             return Some(Err(cut_short(self.done, self.count)));
         }

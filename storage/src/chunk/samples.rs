@@ -7,8 +7,8 @@ use proto::histogram::FloatHistogram;
 use proto::{STALE_NAN_BITS, cmp_values};
 
 use super::{
-    ChunkError, ChunkIter, ENCODING_DECIMAL, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM,
-    ENCODING_XOR2, HistogramIter, Xor2Iter, decimal,
+    ChunkError, ChunkIter, ENCODING_DECIMAL, ENCODING_XOR2, HistogramIter, Xor2Iter, decimal,
+    has_histograms,
 };
 use crate::series::Chunk;
 
@@ -37,7 +37,7 @@ impl Value {
 pub fn for_each_sample(chunk: &Chunk, mut visit: impl FnMut(i64, Value)) -> Result<(), ChunkError> {
     let stale = Value::Float(f64::from_bits(STALE_NAN_BITS));
     match chunk.encoding {
-        ENCODING_HISTOGRAM | ENCODING_FLOAT_HISTOGRAM => {
+        encoding if has_histograms(encoding) => {
             for sample in HistogramIter::new(chunk.encoding, &chunk.data)? {
                 let (time_ms, histogram) = sample?;
                 visit(time_ms, histogram.map_or(stale.clone(), Value::Histogram));

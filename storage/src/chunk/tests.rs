@@ -197,9 +197,7 @@ fn other_encodings_are_refused_by_name() {
     assert_eq!(decode_zeros(2), Err(ChunkError::NoFloats { encoding: 2 }));
     let message = decode_zeros(3).unwrap_err().to_string();
     assert_eq!(message, "float histogram chunks (encoding 3) have no floats");
-    let message = decode_zeros(5).unwrap_err().to_string();
-    let name = "histogram with start timestamps chunks (encoding 5)";
-    assert_eq!(message, format!("{name} are not supported yet"));
+    assert_eq!(decode_zeros(5), Err(ChunkError::NoFloats { encoding: 5 }));
     assert_eq!(decode_zeros(99), Err(ChunkError::Unknown(99)));
 }
 

@@ -20,15 +20,37 @@ pub const ENCODING_XOR2: u8 = 4;
 /// Bytes in front of the bits: the sample count and the byte about start timestamps.
 const HEADER_BYTES: usize = 3;
 
+/// Which samples of a chunk are followed by a start timestamp.
+#[derive(Clone, Copy)]
+pub(super) struct Starts {
+    has_first: bool,
+    /// The first later sample with one; all after it have one, too. 0: none has.
+    from: u16,
+}
+
+impl Starts {
+    pub(super) fn of(byte: u8) -> Starts {
+        Starts { has_first: byte & 0x80 != 0, from: u16::from(byte & 0x7f) }
+    }
+
+    /// Skips what follows the sample with this number.
+    #[inline]
+    pub(super) fn skip(self, reader: &mut BitReader<'_>, sample: u16) -> Result<(), Ended> {
+        if sample == 0 && self.has_first {
+            reader.take_varint()?;
+        } else if self.from > 0 && sample >= self.from {
+            reader.take_varbit_int()?;
+        }
+        Ok(())
+    }
+}
+
 /// Iterator over the `(timestamp_ms, value)` of an XOR2 chunk. It stops after the first error.
 pub struct Xor2Iter<'a> {
     reader: BitReader<'a>,
     count: u16,
     done: u16,
-    /// Whether sample 0 has a start timestamp.
-    has_first_start: bool,
-    /// The first later sample with a start timestamp; all after it have one, too. 0: none has.
-    starts_from: u16,
+    starts: Starts,
     last_ms: i64,
     last_delta: i64,
     /// The last value that is no stale marker.
@@ -46,8 +68,7 @@ impl<'a> Xor2Iter<'a> {
             reader: BitReader::new(bits),
             count: u16::from_be_bytes([*high, *low]),
             done: 0,
-            has_first_start: starts & 0x80 != 0,
-            starts_from: u16::from(starts & 0x7f),
+            starts: Starts::of(*starts),
             last_ms: 0,
             last_delta: 0,
             last_value: XoredFloat::of(0.0),
@@ -64,9 +85,7 @@ impl<'a> Xor2Iter<'a> {
             }
             _ => self.read_later()?,
         };
-        if self.starts_from > 0 && self.done >= self.starts_from {
-            self.reader.take_varbit_int()?;
-        }
+        self.starts.skip(&mut self.reader, self.done)?;
         Ok(value)
     }
 
@@ -75,9 +94,6 @@ impl<'a> Xor2Iter<'a> {
         let value = self.reader.take_float()?;
         if value.to_bits() != STALE_NAN_BITS {
             self.last_value = XoredFloat::of(value);
-        }
-        if self.has_first_start {
-            self.reader.take_varint()?;
         }
         Ok(value)
     }

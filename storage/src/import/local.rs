@@ -12,7 +12,7 @@ use crate::block::index::Index;
 use crate::block::source::Source;
 use crate::block::verify::verify_segment;
 use crate::block::{BlockFile, BlockMeta, FileSource, META_FILE, SEGMENTS_MAX, ThanosMeta};
-use crate::chunk::{ENCODING_AGGREGATES, ENCODING_XOR2};
+use crate::chunk::{ENCODING_AGGREGATES, ENCODING_XOR2, has_histograms};
 use crate::series::ENCODING_XOR;
 
 /// The segments of a block in order, then its index.
@@ -103,11 +103,12 @@ pub(super) fn open_files(
 
 /// Each query that meets a chunk of another encoding fails.
 fn check_encoding(encoding: u8) -> Result<(), StorageError> {
-    if matches!(encoding, ENCODING_XOR..=ENCODING_XOR2 | ENCODING_AGGREGATES) {
+    if [ENCODING_XOR, ENCODING_XOR2, ENCODING_AGGREGATES].contains(&encoding)
+        || has_histograms(encoding)
+    {
         return Ok(());
     }
     Err(StorageError::Invalid(format!(
-        "it has chunks of encoding {encoding}, which queries cannot read. Prometheus writes 5 and \
-         6 with its feature histograms-st-encoding"
+        "it has chunks of encoding {encoding}, which queries cannot read"
     )))
 }

@@ -392,11 +392,11 @@ async fn a_block_that_queries_cannot_read_is_refused() {
     let segment = block(world.folder.path(), 1, &[1], &[]).join("chunks/000001");
     let mut bytes = fs::read(&segment).unwrap();
     // Behind the header and one byte of length: encoding, data and their checksum.
-    bytes[9] = 5;
+    bytes[9] = 7;
     let end = bytes.len() - 4;
     let checksum = crc32c::crc32c(&bytes[9..end]);
     bytes[end..].copy_from_slice(&checksum.to_be_bytes());
     fs::write(&segment, bytes).unwrap();
     let told = world.import(|_| {}).await;
-    assert!(told.len() == 1 && told[0].contains("chunks of encoding 5"), "{told:?}");
+    assert!(told.len() == 1 && told[0].contains("chunks of encoding 7"), "{told:?}");
 }

@@ -205,7 +205,8 @@ impl fmt::Display for Notice {
             }
             Notice::NeedsRaw => f.write_str(
                 "the result may be far off: this query needs raw samples, and only downsampled \
-                 data is left for some of the time; apply rate or increase directly to the counter",
+                 data is left for some of the time; apply rate or increase directly to a counter, \
+                 and use avg_over_time instead of integral",
             ),
             Notice::ShortRange { found_ms } => write!(
                 f,

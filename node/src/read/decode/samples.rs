@@ -12,8 +12,7 @@ use proto::{STALE_NAN_BITS, cmp_values, greater_value, is_stale, leveled};
 use query::{Aggregate, Columns};
 use storage::ChunkView;
 use storage::chunk::{
-    ChunkError, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter, decode_chunk_into,
-    sample_count,
+    ChunkError, HistogramIter, decode_chunk_into, has_histograms, raw_sample_count,
 };
 
 use super::downsampled::{Downsampled, ReadPurpose, read_downsampled, read_for_rate};
@@ -143,7 +142,7 @@ pub(crate) fn decode(
     columns: &mut Columns,
 ) -> Result<(), ChunkError> {
     let TimeRange { start_ms, end_ms } = times;
-    if ![ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM].contains(&chunk.encoding) {
+    if !has_histograms(chunk.encoding) {
         let Columns { timestamps, values, .. } = columns;
         return decode_chunk_into(chunk, start_ms, end_ms, timestamps, values);
     }
@@ -248,7 +247,7 @@ fn read_one(
     slot: &QuerySlot,
 ) -> Result<Columns, ReadError> {
     let mut samples = Columns::default();
-    let counts = replica.raw.iter().filter_map(|chunk| sample_count(chunk.data).ok());
+    let counts = replica.raw.iter().filter_map(|chunk| raw_sample_count(*chunk).ok());
     samples.reserve(counts.map(usize::from).sum::<usize>().min(RESERVED_SAMPLES_MAX));
     read_replica(replica, wanted, slot, &mut samples)?;
     forget_hints(&mut samples, 0);

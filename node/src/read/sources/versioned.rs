@@ -7,7 +7,7 @@ use tonic::Status;
 
 /// Plans and partial results are internal types of the engine, which any release may change. Raise
 /// the last number when they change between releases.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/8");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), "/9");
 
 pub(crate) fn versioned<T: Serialize>(value: &T) -> Versioned {
     let value = postcard::to_vec(value).expect("a vector has room");

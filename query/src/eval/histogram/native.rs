@@ -142,9 +142,11 @@ pub(super) fn fraction(
 fn rank_of(value: f64, histogram: &FloatHistogram) -> Option<f64> {
     let mut rank = 0.0;
     for mut bucket in histogram.all_buckets() {
-        let is_zero = bucket.lower <= 0.0 && bucket.upper >= 0.0;
+        let is_zero = !histogram.is_custom() && bucket.lower <= 0.0 && bucket.upper >= 0.0;
         if is_zero {
             cut_at_zero(histogram, &mut bucket);
+        } else if bucket.lower == f64::NEG_INFINITY && bucket.upper > 0.0 {
+            bucket.lower = 0.0;
         }
         if bucket.lower >= value {
             return Some(rank);

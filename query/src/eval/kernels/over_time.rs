@@ -202,6 +202,10 @@ fn quantile_of_sorted(q: f64, values: &[f64]) -> f64 {
     let weight = rank - lower;
     let lower = lower as usize;
     let upper = (lower + 1).min(values.len() - 1);
+    // Interpolation would turn an infinity into NaN, and the smallest numbers into zero.
+    if weight == 0.0 || values[lower].to_bits() == values[upper].to_bits() {
+        return values[lower];
+    }
     values[lower] * (1.0 - weight) + values[upper] * weight
 }
 

@@ -1,4 +1,5 @@
-//! rate, increase and delta of `anchored` and `smoothed` ranges that hold native histograms.
+//! rate, increase and delta of `anchored` and `smoothed` ranges that hold native histograms or
+//! start timestamps.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -7,12 +8,12 @@ use proto::FloatHistogram;
 use proto::histogram::CounterResetHint;
 
 use super::counters::{add, is_gauge, subtract};
-use super::history::History;
+use super::history::{History, restarted};
 use super::{Kinds, Output, put};
 use crate::annotations::{Note, NoteSet};
 use crate::eval::Value;
 use crate::eval::kernels::{self, Call, share_between};
-use crate::eval::windows::Reach;
+use crate::eval::windows::{Reach, Windows};
 use crate::functions::Window;
 use crate::queryable::Columns;
 
@@ -44,6 +45,37 @@ pub(super) fn increase(
         };
         put(value, step, out.values, out.histograms);
     });
+    if call.function == Window::Delta || columns.start_timestamps.is_empty() {
+        return;
+    }
+    for step in 0..call.windows.count {
+        let visible = call.windows.visible(reach, step, &columns.timestamps);
+        if history.kinds(&visible) == Kinds::Floats {
+            let after_ms = call.windows.start(step).saturating_sub(reach.lookback);
+            let floats = with_zeros(columns, visible, after_ms);
+            let window = Windows { first_end: call.windows.end(step), count: 1, ..call.windows };
+            window.sweep(&floats.timestamps, |_, seen| {
+                out.values[step] = kernels::increase_of(call, reach, step, &floats, seen);
+            });
+        }
+    }
+}
+
+/// Some floats of a counter, with a zero at each of its starts after `after_ms`.
+fn with_zeros(columns: &Columns, range: Range<usize>, after_ms: i64) -> Columns {
+    let mut floats = Columns::default();
+    for at in range.clone() {
+        let (start_ms, time_ms) = (columns.start_timestamp(at), columns.timestamps[at]);
+        let has_started = match at == range.start {
+            true => start_ms != 0 && after_ms < start_ms && start_ms < time_ms,
+            false => restarted(columns, at),
+        };
+        if has_started {
+            floats.push(start_ms, 0.0);
+        }
+        floats.push(time_ms, columns.values[at]);
+    }
+    floats
 }
 
 /// A window that sees only histograms.

@@ -85,12 +85,12 @@ fn is_reset(columns: &Columns, at: usize) -> bool {
 }
 
 /// Whether the start timestamps show a reset before sample `at`.
-fn restarted(columns: &Columns, at: usize) -> bool {
+pub(super) fn restarted(columns: &Columns, at: usize) -> bool {
     let start_before = columns.start_timestamp(at - 1);
     let time_before = columns.timestamps[at - 1];
     let start = columns.start_timestamp(at);
     let time = columns.timestamps[at];
-    if start == 0 || start >= time || start < time_before {
+    if start == 0 || start == start_before || start >= time || start < time_before {
         return false;
     }
     if start > time_before || start_before > time_before {

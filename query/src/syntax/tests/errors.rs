@@ -164,7 +164,7 @@ fn errors_are_those_of_prometheus() {
         ("1e400", "1:1: parse error: error parsing number: value out of range"),
         ("x @ +Inf", "1:1: parse error: timestamp out of bounds for @ modifier: +Inf"),
         ("5x", "1:1: parse error: bad number or duration syntax: \"5x\""),
-        ("é", "1:1: parse error: unexpected character: 'é'"),
+        ("€", "1:1: parse error: unexpected character: '€'"),
         // Syntax comes before types.
         ("rate(x) +", "1:10: parse error: unexpected end of input"),
     ] {

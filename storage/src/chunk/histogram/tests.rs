@@ -104,6 +104,26 @@ fn golden_bits_of_integers() {
     assert!(found[2].1.is_none());
 }
 
+#[test]
+fn start_timestamps_are_skipped() {
+    let first =
+        format!("01110100 0 10001 10010 10001 0 11110 001111101000 10101 10001 {}", float(2.5));
+    let later = "111110 000011101010011000 10010 0 0 10001 0";
+    let plain = golden(3, 0b1100_0000, &[&first, "10001 10010", later, "0 0 0 0 0 0"]);
+    let expected = decoded(ENCODING_HISTOGRAM, &plain).unwrap();
+    // The first start is a varint, and later ones are varbits.
+    for (header, starts) in [
+        (0x00, ["", "", ""]),
+        (0x80, ["11010000 00001111", "", ""]),
+        (0x81, ["00000010", "10011", "0"]),
+        (0x02, ["", "", "11110 001111101000"]),
+    ] {
+        let bits = [&first, "10001 10010", starts[0], later, starts[1], "0 0 0 0 0 0", starts[2]];
+        let found = decoded(ENCODING_HISTOGRAM_ST, &golden(0xc003, header, &bits)).unwrap();
+        assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{header:x}");
+    }
+}
+
 /// The bits of a float.
 fn float(value: f64) -> String {
     format!("{:064b}", value.to_bits())

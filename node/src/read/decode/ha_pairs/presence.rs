@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use storage::ChunkView;
-use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES, sample_count};
+use storage::chunk::{Aggregates, ChunkError, ENCODING_AGGREGATES, raw_sample_count};
 
 use super::{LOOKBACK_MS, Server};
 use crate::read::decode::downsampled::whole;
@@ -70,7 +70,7 @@ impl Span<'_> {
             ENCODING_AGGREGATES => {
                 whole(Aggregates::of(self.chunk)?.count, "count")?.values.iter().sum::<f64>() as i64
             }
-            _ => sample_count(self.chunk.data).map_or(0, i64::from),
+            _ => raw_sample_count(self.chunk).map_or(0, i64::from),
         };
         let length_ms = self.last_ms.saturating_sub(self.first_ms);
         Ok((samples > 1).then(|| (length_ms / (samples - 1)).clamp(1, LOOKBACK_MS)))

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use proto::{FloatHistogram, STALE_NAN_BITS};
 use std::collections::BTreeMap;
 use storage::Chunk;
-use storage::chunk::{ChunkWriter, Value};
+use storage::chunk::{ChunkWriter, ENCODING_HISTOGRAM, Value};
 
 fn chunk(samples: &[(i64, f64)]) -> Chunk {
     storage::chunk::encode(samples.iter().copied()).unwrap().unwrap()

@@ -8,8 +8,7 @@ use proto::labels::{METRIC_NAME, put_label};
 use proto::wire::{Field, take_field};
 use proto::{Exemplar, Labels, Matcher, MetadataEntry, MetricType, SeriesId, TenantName};
 use storage::chunk::{
-    Aggregates, ENCODING_AGGREGATES, ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter,
-    decode_chunk_into,
+    Aggregates, ENCODING_AGGREGATES, HistogramIter, decode_chunk_into, has_histograms,
 };
 use storage::head::ENCODING_EXEMPLARS;
 use storage::packed::SeriesPacker;
@@ -27,8 +26,6 @@ const WARNINGS_MAX: usize = 8;
 /// Memory overhead per series, chunk or string, and per tenant.
 const ITEM_BYTES: u64 = 48;
 const TENANT_BYTES: u64 = 1024;
-
-const HISTOGRAMS: [u8; 2] = [ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM];
 
 type LabelPairs<'m> = Vec<[&'m [u8]; 2]>;
 
@@ -323,7 +320,7 @@ fn parts_of(message: &[u8]) -> Result<[Option<ChunkView<'_>>; 6], ReadError> {
 fn has_downsampled_floats(chunks: &[&[u8]]) -> Result<bool, ReadError> {
     chunks.iter().try_fold(false, |found, chunk| {
         let [_, _, sum, ..] = parts_of(chunk)?;
-        Ok(found || sum.is_some_and(|it| !HISTOGRAMS.contains(&it.encoding)))
+        Ok(found || sum.is_some_and(|it| !has_histograms(it.encoding)))
     })
 }
 
@@ -331,7 +328,7 @@ fn decode_times(chunk: ChunkView<'_>, decoded: &mut (Vec<i64>, Vec<f64>)) -> Res
     let (times, values) = decoded;
     times.clear();
     values.clear();
-    if !HISTOGRAMS.contains(&chunk.encoding) {
+    if !has_histograms(chunk.encoding) {
         return Ok(decode_chunk_into(chunk, i64::MIN, i64::MAX, times, values)?);
     }
     for sample in HistogramIter::new(chunk.encoding, chunk.data)? {
