@@ -10,7 +10,7 @@ use crate::defect::{BUCKETS_MAX, Defect};
 use crate::messages::{Kind, each_field, sint32};
 use crate::point::{Point, Scalars};
 
-/// Prometheus gives every exponential histogram this zero bucket, whatever its point says.
+/// Replaces a threshold of 0. Stored histograms have it, and a lower one would be a counter reset.
 const ZERO_THRESHOLD: f64 = 1e-128;
 /// Below this, floats count exactly.
 const EXACT_COUNT_MAX: f64 = (1u64 << 53) as f64;
@@ -37,7 +37,8 @@ fn set_exponential(histogram: &mut FlatHistogram, point: &Scalars<'_>) -> Result
         return Err(Defect::Scale(point.scale));
     }
     histogram.schema = point.scale.min(EXPONENTIAL_SCHEMA_MAX);
-    histogram.zero_threshold = ZERO_THRESHOLD;
+    histogram.zero_threshold =
+        if point.zero_threshold == 0.0 { ZERO_THRESHOLD } else { point.zero_threshold };
     histogram.zero_count = point.zero_count as f64;
     let halvings = point.scale.abs_diff(histogram.schema);
     read_buckets(point.positive, halvings, &mut histogram.positive)?;
@@ -124,6 +125,7 @@ fn add_bucket(buckets: &mut Vec<(i32, f64)>, index: i64, count: f64) -> Result<(
 pub(crate) fn can_add(one: &FlatHistogram, other: &FlatHistogram) -> bool {
     (one.schema == CUSTOM_SCHEMA) == (other.schema == CUSTOM_SCHEMA)
         && one.custom_values == other.custom_values
+        && one.zero_threshold == other.zero_threshold
 }
 
 /// Adds a histogram at the lower resolution of the two. The buckets of `sum` are then in no order,

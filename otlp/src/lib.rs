@@ -1,5 +1,5 @@
 //! OTLP, the protocol of OpenTelemetry: [`decode`] turns an export request into the series that
-//! Prometheus 3.14 makes of it, and hands them to a [`Sink`]. Unlike Prometheus, it also derives
+//! Prometheus 3.17 makes of it, and hands them to a [`Sink`]. Unlike Prometheus, it also derives
 //! `instance` from a sender's host, pod and process. This crate does no I/O.
 //!
 //! The reader borrows from the body and builds no tree of messages (docs/dev/adr/0024). JSON is

@@ -19,6 +19,7 @@ pub(crate) struct Scalars<'a> {
     pub sum: Option<f64>,
     pub scale: i32,
     pub zero_count: u64,
+    pub zero_threshold: f64,
     /// The messages `Buckets` of an exponential histogram.
     pub positive: &'a [u8],
     pub negative: &'a [u8],
@@ -144,6 +145,7 @@ impl<'a> Point<'a> {
             9 => self.scalars.negative = bytes(field)?,
             10 => self.scalars.flags = varint(field)?,
             11 => self.take_exemplar(bytes(field)?),
+            14 => self.scalars.zero_threshold = double(field)?,
             _ => self.take_time(number, field)?,
         }
         Some(())

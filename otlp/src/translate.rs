@@ -156,8 +156,8 @@ impl<'a> Walk<'a, '_> {
         for attribute in resource.attributes() {
             let attribute = attribute?;
             let identifies = IDENTIFYING.contains(&attribute.key);
-            describes |= !identifies;
             if !identifies || self.settings.keep_identifying_resource_attributes {
+                describes = true;
                 self.target.offer(attribute, &limits, self.settings)?;
             }
         }

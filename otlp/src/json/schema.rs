@@ -112,6 +112,7 @@ const EXPONENTIAL_POINT: &Schema = &[
     ("negative", 9, Message(BUCKETS)),
     ("flags", 10, Uint32),
     ("exemplars", 11, EXEMPLARS),
+    ("zeroThreshold", 14, Double),
 ];
 
 const BUCKETS: &Schema = &[("offset", 1, Sint32), ("bucketCounts", 2, List(&Uint64))];

@@ -1,4 +1,4 @@
-//! Tables of names, as Prometheus 3.14 gives them.
+//! Tables of names, as Prometheus 3.17 gives them.
 
 use super::Role::*;
 use super::*;

@@ -75,9 +75,11 @@ impl Sink for Recorder {
         histogram: &mut FlatHistogram,
     ) -> Result<(), SinkError> {
         let FlatHistogram { counter_reset_hint, schema, count, sum, zero_count, .. } = &*histogram;
-        let FlatHistogram { positive, negative, custom_values, .. } = &*histogram;
+        let FlatHistogram { positive, negative, custom_values, zero_threshold, .. } = &*histogram;
+        let is_usual = *zero_threshold == if *schema == -53 { 0.0 } else { 1e-128 };
+        let width = if is_usual { String::new() } else { format!(" to {zero_threshold}") };
         let value = format!(
-            "{counter_reset_hint:?} schema {schema} count {count} sum {sum} zero {zero_count} \
+            "{counter_reset_hint:?} schema {schema} count {count} sum {sum} zero {zero_count}{width} \
              +{positive:?} -{negative:?} {custom_values:?}"
         );
         self.push(series, &value, times)

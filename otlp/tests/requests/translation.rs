@@ -91,6 +91,14 @@ fn exponential_buckets_move_by_one_and_fine_ones_are_joined() {
 }
 
 #[test]
+fn the_zero_bucket_is_as_wide_as_its_point_says() {
+    let point = point(5, json!({"count": 9, "zeroCount": 9, "zeroThreshold": 0.0625}));
+    let found = of_metrics(json!([metric("exponentialHistogram", 2, &[point])]));
+    let expected = "m{} Unknown schema 0 count 9 sum 0 zero 9 to 0.0625 +[] -[] [] @5";
+    assert_eq!(found.samples, [expected]);
+}
+
+#[test]
 fn the_quantiles_of_a_summary_have_no_start() {
     let quantiles = json!([{"value": 1}, {"quantile": 0.5, "value": 2}]);
     let fields = json!({"count": 3, "quantileValues": quantiles, "startTimeUnixNano": START});
@@ -205,7 +213,8 @@ fn target_info_spans_the_accepted_points_of_its_resource() {
 #[test]
 fn target_info_needs_a_target_and_something_to_say() {
     let keeping = Settings { keep_identifying_resource_attributes: true, ..Settings::default() };
-    assert_eq!(service(&SERVICE[..3], &[5], &keeping).len(), 1);
+    assert_eq!(service(&SERVICE[..3], &[5], &Settings::default()).len(), 1);
+    assert_eq!(service(&SERVICE[..3], &[5], &keeping).len(), 2);
     assert_eq!(service(&SERVICE[3..4], &[5], &keeping), [r#"m{job="own", zone="own"} 0 @5"#]);
     let info = r#"target_info{instance="1", service_instance_id="1", zone="north"} 1 @5"#;
     assert_eq!(service(&SERVICE[2..4], &[5], &keeping)[1], info);
