@@ -281,10 +281,12 @@ fn same_labels(labels: &Labels) -> String {
     format!("two results have the labels {labels} once those of the rule are applied")
 }
 
-fn without_name(sample: &Sample) -> LabelsBuilder {
-    let mut labels = LabelsBuilder::from_labels(&sample.labels);
-    labels.remove(METRIC_NAME);
-    labels
+/// Removes the name, type and unit of the metric. Neither alerts nor recorded series inherit them,
+/// so these stay the same when a sender begins to add types.
+pub fn remove_metric(labels: &mut LabelsBuilder) {
+    for name in [METRIC_NAME, "__type__", "__unit__"] {
+        labels.remove(name);
+    }
 }
 
 fn recorded(
@@ -304,8 +306,9 @@ fn recorded_labels(
     environment: &Environment,
 ) -> Result<Labels, String> {
     let mut labels = LabelsBuilder::from_labels(found);
-    labels.set(METRIC_NAME, &rule.name);
     rule.labels.iter().for_each(|(name, value)| labels.set(name, value));
+    remove_metric(&mut labels);
+    labels.set(METRIC_NAME, &rule.name);
     environment.result_labels(labels)
 }
 

@@ -91,7 +91,9 @@ struct Document {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Metadata {
+    #[serde(deserialize_with = "or_default")]
     name: String,
+    #[serde(deserialize_with = "or_default")]
     namespace: String,
     #[serde(deserialize_with = "or_default")]
     annotations: Unknown,
@@ -171,7 +173,8 @@ impl Reading {
             self.add_group(spec, object);
         }
         document.items.into_iter().for_each(|item| self.add(item, object));
-        if let Some(spec) = document.spec {
+        if let Some(mut spec) = document.spec {
+            spec.groups.iter_mut().for_each(|group| group.value.remove_empty_durations());
             let Metadata { name, namespace, annotations } = document.metadata.unwrap_or_default();
             if annotations.contains_key(SOURCES_ANNOTATION)
                 && matches!(self.mistakes, Mistakes::Refused)

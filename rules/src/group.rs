@@ -156,6 +156,7 @@ impl Rule {
         if spec.record.is_empty() == spec.alert.is_empty() {
             return Err("a rule needs either record or alert".to_owned());
         }
+        spec.check_metadata(unknown)?;
         if spec.expr.trim().is_empty() {
             return Err("expr is missing".to_owned());
         }

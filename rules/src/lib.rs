@@ -18,11 +18,11 @@ pub mod unit_tests;
 pub mod yaml;
 
 pub use alerts::{ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Alert, AlertState, SavedAlert};
-pub use evaluation::{Environment, RuleState, Source, Takeover, TemplateFailures};
+pub use evaluation::{Environment, RuleState, Source, Takeover, TemplateFailures, remove_metric};
 pub use file::{
     FileGroup, RuleError, UnknownKeys, duplicates, read_file, read_file_leniently, read_group,
 };
 pub use group::{Alerting, Group, Rule};
 pub use sample::{Answer, Missing, Sample, Value};
 pub use spec::GroupSpec;
-pub use template::Template;
+pub use template::{Template, function_names};

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use proto::record::{MetadataEntry, MetricType};
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_saphyr::Spanned;
 
+use crate::file::UnknownKeys;
 use crate::yaml::{by_name, or_default, without_empty_items};
 
 pub(crate) type Unknown = BTreeMap<String, IgnoredAny>;
@@ -64,12 +66,53 @@ pub(crate) struct RuleSpec {
     pub labels: BTreeMap<String, String>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty", deserialize_with = "by_name")]
     pub annotations: BTreeMap<String, String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub metadata: Option<MetadataSpec>,
     #[serde(flatten, skip_serializing)]
     pub unknown: Unknown,
 }
 
-pub(crate) const RULE_KEYS: [&str; 7] =
-    ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations"];
+pub(crate) const RULE_KEYS: [&str; 8] =
+    ["record", "alert", "expr", "for", "keep_firing_for", "labels", "annotations", "metadata"];
+
+/// What a recording rule says about its metric.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct MetadataSpec {
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    r#type: String,
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    help: String,
+    #[serde(skip_serializing_if = "String::is_empty", deserialize_with = "or_default")]
+    unit: String,
+    #[serde(flatten, skip_serializing)]
+    unknown: Unknown,
+}
+
+impl RuleSpec {
+    pub(crate) fn check_metadata(&self, unknown: UnknownKeys) -> Result<(), String> {
+        let Some(metadata) = &self.metadata else { return Ok(()) };
+        if unknown == UnknownKeys::Refused {
+            check_keys(&metadata.unknown, &["type", "help", "unit"])?;
+        }
+        if self.record.is_empty() {
+            return Err("only a recording rule may have metadata".to_owned());
+        }
+        metadata.metric_type().map(drop)
+    }
+}
+
+impl MetadataSpec {
+    /// The Operator also takes capitals, as in `GaugeHistogram`.
+    fn metric_type(&self) -> Result<MetricType, String> {
+        let name = if self.r#type.is_empty() { "unknown" } else { &self.r#type };
+        let all = [0, 1, 2, 3, 4, 5, 6, 7].map(MetricType::from_number);
+        all.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(name)).ok_or_else(|| {
+            let known = all.map(MetricType::as_str).join(", ");
+            format!("metadata has the type {name:?}; known are {known}")
+        })
+    }
+}
 
 impl GroupSpec {
     /// The tenants that the group reads instead of its own. In a name, `*` stands for any text.
@@ -90,6 +133,28 @@ impl GroupSpec {
     /// See [`GroupSpec::author`].
     pub fn set_author(&mut self, author: Option<String>) {
         self.author = author;
+    }
+
+    /// The metadata that its recording rules declare.
+    pub fn metadata(&self) -> impl Iterator<Item = MetadataEntry> {
+        self.rules.iter().filter_map(|rule| {
+            let metadata = rule.value.metadata.as_ref()?;
+            Some(MetadataEntry {
+                family: rule.value.record.clone(),
+                metric_type: metadata.metric_type().ok()?,
+                help: metadata.help.clone(),
+                unit: metadata.unit.clone(),
+            })
+        })
+    }
+
+    /// Charts render unset durations as "", which the Operator leaves out.
+    pub(crate) fn remove_empty_durations(&mut self) {
+        let of_rules = self.rules.iter_mut().map(|rule| &mut rule.value);
+        let of_rules = of_rules.flat_map(|rule| [&mut rule.r#for, &mut rule.keep_firing_for]);
+        for duration in of_rules.chain([&mut self.interval, &mut self.query_offset]) {
+            duration.take_if(|text| text.is_empty());
+        }
     }
 
     /// The form in which it is stored.

@@ -21,6 +21,7 @@ use crate::evaluation::Environment;
 use crate::sample::{Answer, Sample};
 use context::Context;
 pub(crate) use formats::histogram_text;
+pub use functions::function_names;
 
 /// Longest template.
 const TEMPLATE_BYTES_MAX: usize = 16 << 10;

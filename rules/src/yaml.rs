@@ -11,6 +11,16 @@ use serde_saphyr::{DuplicateKeyPolicy, NonFiniteFloatPolicy, UserMessageFormatte
 
 /// Most keys, values, maps and lists of a file, with each alias counted as what it stands for.
 const NODES_MAX: usize = 500_000;
+/// A part of the parser's message, and what mends the file. Go's parser tolerates some of these.
+const HINTS: [(&str, &str); 7] = [
+    ("unknown escape", "in double quotes, write ' without a backslash, and a backslash twice"),
+    ("comments must be separated", "put a space before #"),
+    ("expected comment or line break", "put a space before #, and begin the text on the next line"),
+    ("scanning an anchor or alias", "put a text that begins with * or & in quotes"),
+    ("unknown anchor", "put a text that begins with * in quotes, or a space behind an alias"),
+    ("expected string", "put a text that begins with { or [ in quotes"),
+    ("invalid i64", "write a whole number in digits, such as 1000"),
+];
 
 /// The documents of a file.
 ///
@@ -47,8 +57,11 @@ fn explain(error: &serde_saphyr::Error, text: &str) -> String {
         .replace("expected sequence start", "expected a list, such as [a, b],")
         .replace("expected mapping start", "expected keys with values");
     // Text that was copied from a web page has them, and they look like spaces.
-    match text.lines().position(|line| line.contains('\u{a0}')) {
-        Some(at) => format!("{message}; line {} has a no-break space: type a space", at + 1),
+    if let Some(at) = text.lines().position(|line| line.contains('\u{a0}')) {
+        return format!("{message}; line {} has a no-break space: type a space", at + 1);
+    }
+    match HINTS.iter().find(|(part, _)| message.contains(part)) {
+        Some((_, hint)) => format!("{message}; {hint}"),
         None => message,
     }
 }

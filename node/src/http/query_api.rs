@@ -15,6 +15,7 @@ mod cardinality;
 pub(crate) mod deletion;
 mod evaluate;
 mod exemplars;
+mod features;
 mod federate;
 mod form;
 mod labels;
@@ -76,6 +77,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/targets/metadata", web::get().to(status::no_target_metadata))
         .route("/scrape_pools", web::get().to(status::no_scrape_pools))
         .route("/alertmanagers", web::get().to(rules::alertmanagers))
+        .route("/features", web::get().to(features::show))
         .route("/stores", web::get().to(status::stores))
         .route("/status/buildinfo", web::get().to(status::build_info))
         .route("/status/runtimeinfo", web::get().to(status::runtime_info))

@@ -172,7 +172,7 @@ impl TenantSource<'_> {
 
 fn without_name(labels: &Labels) -> Option<Labels> {
     let mut labels = LabelsBuilder::from_labels(labels);
-    labels.remove(METRIC_NAME);
+    rules::remove_metric(&mut labels);
     labels.build().ok()
 }
 

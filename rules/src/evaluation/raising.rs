@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use proto::Labels;
+use proto::{Labels, LabelsBuilder};
 
 use super::{
-    Environment, Source, TemplateFailures, annotation_bytes, check_bytes, same_labels, without_name,
+    Environment, Source, TemplateFailures, annotation_bytes, check_bytes, remove_metric,
+    same_labels,
 };
 use crate::alerts::{ALERT_NAME, Alert, Alerts};
 use crate::group::{Alerting, Rule};
@@ -74,10 +75,11 @@ impl Raising<'_> {
     ) -> Result<Vec<Labels>, String> {
         let templates = &self.alerting.labels;
         let all = self.expand(templates, samples, failures, |sample, pass| {
-            let mut labels = without_name(sample);
+            let mut labels = LabelsBuilder::from_labels(&sample.labels);
             for (name, template) in templates {
                 labels.set(name, &pass.expand("label", name, template));
             }
+            remove_metric(&mut labels);
             labels.set(ALERT_NAME, &self.rule.name);
             let labels = self.environment.result_labels(labels)?;
             pass.add_bytes(labels.as_bytes().len()).map(|()| labels)

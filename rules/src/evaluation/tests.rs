@@ -139,6 +139,15 @@ fn spikes_do_not_add_up_while_an_ended_series_counts_as_late() {
 }
 
 #[test]
+fn results_inherit_neither_type_nor_unit() {
+    let group = group("{record: r, expr: x}, {alert: A, expr: x}");
+    let source = punctual(|_, _| vec![labels("x{__type__='gauge', __unit__='bytes', n='1'}")]);
+    assert_eq!(*evaluated(&group, 0, &source, &[0]).series(), [labels("r{n='1'}")].into());
+    let state = evaluated(&group, 1, &source, &[0]);
+    assert_eq!(Vec::from_iter(state.alerts().keys()), [&labels("{alertname='A', n='1'}")]);
+}
+
+#[test]
 fn results_leave_out_the_label_of_their_own_tenant() {
     let group = group("{record: cap, expr: x, labels: {tenant_id: shop}}, {alert: A, expr: x}");
     let source = punctual(|_, _| vec![labels("{n='1'}")]);

@@ -82,12 +82,53 @@ fn each_mistake_is_named_with_its_line_and_rule() {
         ("- name: a\n", "- name: a\n- name: a\n", "line 4, group \"a\": ", "an earlier group"),
         ("groups:", "group:", "", "the key \"group\" is unknown; did you mean groups?"),
         ("on: yes", "team: z", "", "team is there twice"),
+        ("for: 0", "metadata: {type: gauge}", always, "only a recording rule may have"),
+        ("by (job)", "\n    metadata: {type: gage}", sum, "metadata has the type \"gage\""),
+        ("by (job)", "\n    metadata: {units: s}", sum, "the key \"units\" is unknown"),
     ] {
         let error = read(&FILE.replace(right, wrong)).unwrap_err();
         assert!(error.starts_with(&format!("{place}{cause}")), "{wrong}: {error}");
     }
     let unknown = FILE.replace("for: 0", "owner: {a: [1]}");
     assert!(read_file(&unknown, UnknownKeys::Ignored).is_ok());
+}
+
+#[test]
+fn what_only_the_parser_of_go_reads_gets_its_line_and_a_hint() {
+    for (right, wrong, line, hint) in [
+        ("'{{ $value }}'", r#""it\'s down""#, 15, "without a backslash"),
+        ("'{{ $value }}'", "'down'# note", 15, "a space before #"),
+        ("0404}", "0404}# note", 6, "a space before #"),
+        ("expr: 1", "expr: |# note\n      1", 12, "a space before #"),
+        ("interval: 30s", "limit: 1e3", 4, "in digits"),
+        ("{team: x,", "{team: &k x, *k: b,", 6, "a space behind an alias"),
+        ("interval: 30s", "source_tenants: [*]", 4, "in quotes"),
+        ("expr: 1", "expr: {job=\"a\"}", 12, "in quotes"),
+    ] {
+        let error = read(&FILE.replace(right, wrong)).unwrap_err();
+        assert!(
+            error.contains(&format!("line {line}")) && error.contains(hint),
+            "{wrong}: {error}"
+        );
+    }
+}
+
+#[test]
+fn an_object_may_have_what_charts_render_and_the_operator_takes() {
+    let object = "kind: PrometheusRule\nmetadata: {name: a, namespace: }\nspec:\n  groups:
+  - name: g
+    interval: ''
+    rules:
+    - {alert: A, expr: up, for: '', keep_firing_for: ''}
+    - {record: r, expr: up, metadata: {type: GaugeHistogram, help: Size., unit: bytes}}";
+    let group = &read(object).unwrap()[0].group;
+    assert_eq!((group.interval_ms, group.rules.len()), (None, 2));
+    let stored: GroupSpec = serde_json::from_str(&group.spec.to_json()).unwrap();
+    let found = stored.metadata().map(|it| (it.family, it.metric_type.as_str(), it.help, it.unit));
+    assert_eq!(
+        Vec::from_iter(found),
+        [("r".into(), "gaugehistogram", "Size.".into(), "bytes".into())]
+    );
 }
 
 #[test]

@@ -126,7 +126,8 @@ pub(super) fn strip_port(address: &str) -> String {
 pub(super) fn strip_domain(address: &str) -> String {
     let (host, port) = split_address(address).unwrap_or((address, ""));
     let name = host.split('.').next().unwrap_or_default();
-    match (host.parse::<IpAddr>(), port) {
+    let without_zone = host.split('%').next().filter(|it| it.contains(':')).unwrap_or(host);
+    match (without_zone.parse::<IpAddr>(), port) {
         (Ok(_), _) => address.to_owned(),
         (Err(_), "") => name.to_owned(),
         (Err(_), port) => format!("{name}:{port}"),

@@ -25,9 +25,8 @@ const DEPTH_MAX: usize = 8;
 /// Most patterns that stay compiled during an evaluation, and most bytes of each.
 const KEPT_PATTERNS_MAX: usize = 64;
 const KEPT_PATTERN_BYTES_MAX: usize = 128 << 10;
-/// Longest regular expression, and its most bytes when it is compiled.
+/// Longest regular expression.
 const PATTERN_BYTES_MAX: usize = 1 << 10;
-const COMPILED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) type Outcome = Result<Value, String>;
 type Function = fn(&[Value]) -> Outcome;
@@ -81,9 +80,13 @@ const OWN: [(&str, usize, Function); 27] = [
 pub(super) fn is_function(name: &str) -> bool {
     UNCHANGED.contains(&name)
         || comparisons::NAMES.contains(&name)
-        || ["args", "pathPrefix"].contains(&name)
         || BOUNDED.iter().any(|(known, _)| *known == name)
-        || OWN.iter().any(|(known, ..)| *known == name)
+        || function_names().any(|known| known == name)
+}
+
+/// The functions that Prometheus adds to those of Go's templates.
+pub fn function_names() -> impl Iterator<Item = &'static str> {
+    OWN.iter().map(|(name, ..)| *name).chain(["args", "pathPrefix"])
 }
 
 /// An engine with all functions, which its clones share.
@@ -302,9 +305,6 @@ fn compile<'t>(pattern: &str, template: &'t str) -> Result<Replacement<'t>, Stri
         error.to_string()
     })?;
     charge(compiled.bytes() / 256)?;
-    if compiled.bytes() > COMPILED_BYTES_MAX {
-        return Err(format!("the pattern takes more than {COMPILED_BYTES_MAX} bytes"));
-    }
     Ok(compiled)
 }
 

@@ -21,6 +21,12 @@ use crate::tracking::{Behind, Origin};
 
 /// Most extra replica labels of a request.
 const REPLICA_LABELS_MAX: usize = 64;
+/// Prometheus' parameters for the cost of one query, and what limits that here.
+const LACKING_LIMITS: [(&str, &str); 3] = [
+    ("max_series", "give the tenant max_fetched_chunk_bytes_per_query"),
+    ("max_samples_read", "give the tenant max_fetched_chunk_bytes_per_query"),
+    ("max_query_duration", "use the parameter timeout"),
+];
 /// Grafana names the dashboard and the panel of a query in these headers.
 static DASHBOARD: HeaderName = HeaderName::from_static("x-dashboard-uid");
 static PANEL: HeaderName = HeaderName::from_static("x-panel-id");
@@ -51,6 +57,10 @@ impl QueryApi {
     ) -> Result<(QueryOptions, Option<String>), ApiError> {
         if params.all("storeMatch[]").next().is_some() {
             return Err(invalid("storeMatch[]", "granary chooses the stores of a query itself"));
+        }
+        let asks = |name| params.all(name).any(|value| !["", "0"].contains(&value));
+        if let Some((name, remedy)) = LACKING_LIMITS.into_iter().find(|(name, _)| asks(*name)) {
+            return Err(invalid(name, &format!("granary has no such limit; {remedy}")));
         }
         let (scope, is_named) = self.scope(request, params)?;
         let mut options = self.querier.options(scope);

@@ -293,6 +293,8 @@ async fn wrong_parameters_are_bad_data_and_unknown_paths_not_found() {
         "/api/v1/query?query=up&timeout=x",
         "/api/v1/query?query=up&dedup=maybe",
         "/api/v1/query?query=up&storeMatch[]=x",
+        "/api/v1/query?query=up&max_series=10",
+        "/api/v1/query_range?query=up&start=0&end=1&step=1&max_samples_read=10",
         "/api/v1/query?query=up&tenant=a/b",
         "/api/v1/query_range?query=up&start=0&end=1",
         "/api/v1/query_range?query=up&start=1&end=0&step=1",

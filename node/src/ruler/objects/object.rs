@@ -9,7 +9,7 @@ use proto::TenantName;
 use rules::{FileGroup, UnknownKeys};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::config::RuleObjectsConfig;
 use crate::tenants::rule_limits::check_interval;
@@ -113,10 +113,7 @@ impl Manifest {
         {
             return Err(format!("remove the annotation {SOURCES_ANNOTATION}: {ONLY_OWN_TENANT}"));
         }
-        let found = rules::read_file(
-            &as_yaml(&without_empty_durations(self.spec.clone())),
-            UnknownKeys::Refused,
-        );
+        let found = rules::read_file(&as_yaml(&json!({"spec": self.spec})), UnknownKeys::Refused);
         let found = found.map_err(|mut errors| {
             // The lines would be those of the JSON, which the author has never seen.
             errors.iter_mut().for_each(|error| error.line = 0);
@@ -144,25 +141,6 @@ impl Manifest {
     }
 }
 
-/// Charts render unset durations as "", which the Operator leaves out.
-fn without_empty_durations(mut spec: Value) -> Value {
-    for group in items(&mut spec, "groups") {
-        remove_empty(group, ["interval", "query_offset"]);
-        items(group, "rules").for_each(|rule| remove_empty(rule, ["for", "keep_firing_for"]));
-    }
-    spec
-}
-
-fn items<'v>(object: &'v mut Value, key: &str) -> impl Iterator<Item = &'v mut Value> {
-    object.get_mut(key).and_then(Value::as_array_mut).into_iter().flatten()
-}
-
-fn remove_empty(object: &mut Value, keys: [&str; 2]) {
-    if let Some(fields) = object.as_object_mut() {
-        fields.retain(|key, value| value != "" || !keys.contains(&key.as_str()));
-    }
-}
-
 /// JSON is YAML, except that YAML wants more characters escaped.
 fn as_yaml(value: &Value) -> String {
     let mut yaml = String::new();
@@ -184,8 +162,6 @@ fn as_yaml(value: &Value) -> String {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use serde_json::json;
-
     use super::*;
 
     pub(in crate::ruler::objects) fn manifest(namespace: &str, name: &str, groups: Value) -> Value {

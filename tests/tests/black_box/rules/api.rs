@@ -102,6 +102,26 @@ fn groups_are_set_listed_and_removed_as_in_mimir() {
 }
 
 #[test]
+fn the_metadata_of_a_rule_shows_to_its_tenant_while_the_rule_exists() {
+    let cluster = ClusterPlan::of(1).start();
+    let http = cluster.nodes[0].at.http;
+    let get =
+        |path, tenant| ask_by_get(http, path, &[], &[("X-Scope-OrgID", tenant)]).unwrap().data;
+    let features = get("/api/v1/features", "a");
+    assert_eq!(features["rules"]["recording_rule_metadata"], true);
+    assert_eq!(features["promql_functions"]["integral"], true);
+    assert_eq!(features["api"]["query_cost"], false);
+
+    let rule = "{record: ready, expr: node.flags bitand 1, metadata: {type: gauge, help: Ready.}}";
+    assert_eq!(call(http, "POST", "/n", "a", &format!("{{name: g, rules: [{rule}]}}")).0, 202);
+    let expected = serde_json::json!({"ready": [{"type": "gauge", "help": "Ready.", "unit": ""}]});
+    assert_eq!(get("/api/v1/metadata", "a"), expected);
+    assert_eq!(get("/api/v1/metadata", "b"), serde_json::json!({}));
+    assert_eq!(call(http, "DELETE", "/n", "a", "").0, 202);
+    assert_eq!(get("/api/v1/metadata", "a"), serde_json::json!({}));
+}
+
+#[test]
 fn rules_see_no_other_tenant_and_stay_within_the_limits() {
     let folder = tempfile::tempdir().unwrap();
     let limits = folder.path().join("limits.yml");

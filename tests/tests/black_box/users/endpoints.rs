@@ -101,6 +101,7 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/parse_query", Kind::Language, 200),
     ("/api/v1/rules", Kind::Language, 200),
     ("/api/v1/alerts", Kind::Language, 200),
+    ("/api/v1/features", Kind::Fixed, 200),
     ("/api/v1/targets", Kind::Fixed, 200),
     ("/api/v1/targets/metadata", Kind::Fixed, 200),
     ("/api/v1/scrape_pools", Kind::Fixed, 200),

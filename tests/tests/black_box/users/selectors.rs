@@ -60,6 +60,7 @@ const SAME: &[&str] = &[
     "/federate?match[]=target_info",
     "/api/v1/format_query?query=up",
     "/api/v1/parse_query?query=up",
+    "/api/v1/features?",
     "/api/v1/targets?",
     "/api/v1/targets/metadata?",
     "/api/v1/scrape_pools?",

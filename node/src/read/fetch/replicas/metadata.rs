@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cluster::state::Rules;
 use parking_lot::Mutex;
-use proto::{MetadataEntry, NodeId};
+use proto::{Matcher, MetadataEntry, NodeId};
 
 use super::asking::ReplicaSet;
 use crate::read::context::{
@@ -15,6 +16,7 @@ use crate::read::context::{
     ReadContext, ReadError, TimeRange, held_bytes,
 };
 use crate::read::sources::endpoints::Reachable;
+use crate::tenants::stored_group::spec_of;
 
 const PAGE_BYTES: u64 = 512 << 10;
 
@@ -76,7 +78,7 @@ impl MetadataReader {
     }
 }
 
-/// The entries of one family or of all, sorted by family, from the nodes and the endpoints.
+/// The entries of one family or of all, sorted by family, from the nodes, the endpoints and rules.
 pub(crate) async fn read_metadata(
     context: &ReadContext,
     endpoints: Option<&Reachable>,
@@ -108,5 +110,18 @@ pub(crate) async fn read_metadata(
     let (own, others) = futures::future::try_join(asked, of_endpoints).await?;
     let mut entries = std::mem::take(&mut *reader.entries.lock());
     entries.extend(others.parts.into_iter().flatten());
+    if let Some(state) = context.sources.views.state().filter(|it| !it.rules.tenants.is_empty()) {
+        let mut declared = context.compute(move || of_rules(&state.rules, &tenants)).await?;
+        declared.retain(|entry| family.is_none_or(|family| family == entry.family));
+        entries.extend(declared);
+    }
     Ok((entries.into_iter().collect(), [own.notices, others.notices].concat()))
+}
+
+/// What the recording rules of these tenants declare. It is not stored, so it ends with its rule.
+fn of_rules(rules: &Rules, tenants: &[Matcher]) -> Vec<MetadataEntry> {
+    let names = rules.tenants.keys().filter(|name| tenants.iter().all(|it| it.matches(name)));
+    let groups = names.flat_map(|name| rules.of(name));
+    let specs = groups.filter_map(|(_, stored)| spec_of(&stored.packed).ok());
+    specs.flat_map(|spec| Vec::from_iter(spec.metadata())).collect()
 }
