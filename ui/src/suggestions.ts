@@ -45,23 +45,14 @@ export async function suggest(
   tenant: string,
   context: CompletionContext,
 ): Promise<CompletionResult | null> {
-  const client = new Client(tenant);
-  // To the parser, a name such as `http.server.duration` ends at its first dot.
-  const dotted = context.matchBefore(/\b[a-zA-Z_][\w:]*\.[\w.:]*/);
   const around = new Set<string>();
-  const at = dotted ? dotted.from + 1 : context.pos;
-  let node: SyntaxNode | null = syntaxTree(context.state).resolve(at, -1);
+  let node: SyntaxNode | null = syntaxTree(context.state).resolve(context.pos, -1);
   for (; node !== null; node = node.parent) around.add(node.name);
-  const library = () => newCompleteStrategy({ remote: client }).promQL(context);
-  if (around.has('StringLiteral') || around.has('LineComment')) return library();
+  const result = await newCompleteStrategy({ remote: new Client(tenant) }).promQL(context);
+  if (around.has('StringLiteral') || around.has('LineComment')) return result;
 
   const isLabel = around.has('LabelMatchers') || around.has('GroupingLabels');
   const quoted = isLabel ? labelName : metricSelector;
-  if (dotted) {
-    const names = await (isLabel ? client.labelNames() : client.metricNames());
-    return { from: dotted.from, options: names.map((label) => ({ label, apply: quoted(label) })) };
-  }
-  const result = await library();
   const options = (result?.options ?? []).map((option) => {
     const isName =
       option.type === 'constant' && !option.apply && !/^(nan|inf)$/i.test(option.label);
