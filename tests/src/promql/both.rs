@@ -42,7 +42,10 @@ impl Both {
         let run = Run::new(test, (now_ms() / HOUR_MS - 1) * HOUR_MS, questions);
         let series = run.series();
         prometheus.write(&series);
-        let own: Vec<Written> = series.iter().map(without_tenant).collect();
+        let own: Vec<Written> = series
+            .iter()
+            .map(|(labels, samples)| (without_tenant(labels), samples.clone()))
+            .collect();
         let response = write::write(cluster.nodes[0].at.write, Some(TENANT), &own);
         let response = response.expect("an answer");
         assert!(response.is_success(), "the node refuses the data: {response:?}");
@@ -55,8 +58,8 @@ impl Both {
     }
 }
 
-fn without_tenant(written: &Written) -> Written {
-    let (labels, samples) = written;
+/// The labels that a node is sent.
+pub fn without_tenant(labels: &Labels) -> Labels {
     let own = labels.iter().filter(|(name, _)| *name != TENANT_LABEL);
-    (Labels::from_pairs(own).expect("a part of a label set is one"), samples.clone())
+    Labels::from_pairs(own).expect("a part of a label set is one")
 }

@@ -1,5 +1,9 @@
 //! The data for random queries: one tenant, an hour, a sample every 15 seconds.
 
+use std::collections::BTreeMap;
+
+use proto::histogram::{CUSTOM_SCHEMA, FlatHistogram};
+use proto::remote_write::RequestWriter;
 use proto::{Labels, STALE_NAN_BITS};
 
 use super::random::Random;
@@ -44,6 +48,32 @@ pub fn series(seed: u64, base_ms: i64) -> Vec<Written> {
     }
     data.odd();
     data.series
+}
+
+/// A write request with what [`series`] lacks: types, names with dots, and native histograms.
+pub fn latest(seed: u64, base_ms: i64) -> RequestWriter {
+    let mut data = Data { random: Random::new(seed), base_ms, series: Vec::new() };
+    let mut request = RequestWriter::default();
+    for (job, instance) in [("api", "a"), ("api", "b"), ("web", "a"), ("db", "c")] {
+        let labels = |name, more: &[(&str, &str)]| {
+            write::labels(
+                &[&[("__name__", name), ("job", job), ("instance", instance)], more].concat(),
+            )
+        };
+        for (name, more) in [
+            ("sent_bytes_total", &[("__type__", "counter"), ("__unit__", "bytes")][..]),
+            ("open_files", &[("__type__", "gauge")]),
+            ("server.größe", &[("service.name", job)]),
+            ("target_info", &[("zone", instance)]),
+        ] {
+            let samples = (0..STEPS).map(|step| (data.jittered(step), data.number(64))).collect();
+            request.series(&labels(name, more), &data.interrupted(samples));
+        }
+        for (name, schema) in [("took", 1), ("size", 0), ("waited", CUSTOM_SCHEMA)] {
+            request.histograms(&labels(name, &[]), &data.native_histogram(schema));
+        }
+    }
+    request
 }
 
 struct Data {
@@ -172,6 +202,31 @@ impl Data {
         }
         self.add("latency_count", labels, count);
         self.add("latency_sum", labels, all.next().expect("one more than bounds"));
+    }
+
+    /// A counter that restarts now and then, and is often unchanged.
+    fn native_histogram(&mut self, schema: i32) -> Vec<(i64, FlatHistogram)> {
+        let custom_values = if schema == CUSTOM_SCHEMA { vec![0.0, 1.0, 2.5] } else { Vec::new() };
+        let (mut buckets, mut sum) = (BTreeMap::new(), 0.0);
+        let samples = (0..STEPS).map(|step| {
+            if self.random.one_in(30) {
+                (buckets, sum) = (BTreeMap::new(), 0.0);
+            }
+            for _ in 0..self.random.below(3) {
+                *buckets.entry(self.number(4) as i32).or_insert(0.0) += 1.0;
+                sum += self.number(64) / 8.0;
+            }
+            let histogram = FlatHistogram {
+                schema,
+                count: buckets.values().fold(0.0, |all, count| all + count),
+                sum,
+                positive: Vec::from_iter(buckets.clone()),
+                custom_values: custom_values.clone(),
+                ..FlatHistogram::default()
+            };
+            (self.jittered(step), histogram)
+        });
+        samples.collect()
     }
 
     /// Values at the ends of what a float can be.

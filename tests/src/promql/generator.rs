@@ -6,6 +6,7 @@
 //! offset. Where the last bit can change the whole answer (rounding, comparisons, counting
 //! changes), the operands are *exact*: both servers compute them without rounding.
 
+mod latest;
 mod ranges;
 mod vectors;
 
@@ -49,6 +50,7 @@ impl Part {
 pub struct Generator {
     random: Random,
     base_ms: i64,
+    is_latest: bool,
 }
 
 /// Numbers in all notations that both parse.
@@ -62,7 +64,12 @@ const COMPARISONS: &[&str] = &["==", "!=", "<", "<=", ">", ">="];
 impl Generator {
     /// The seed decides the questions; `base_ms` only moves their times.
     pub fn new(seed: u64, base_ms: i64) -> Generator {
-        Generator { random: Random::new(seed), base_ms }
+        Generator { random: Random::new(seed), base_ms, is_latest: false }
+    }
+
+    /// The same, with the data and the language that only Prometheus 3.17 has.
+    pub fn latest(seed: u64, base_ms: i64) -> Generator {
+        Generator { is_latest: true, ..Generator::new(seed, base_ms) }
     }
 
     /// A question.

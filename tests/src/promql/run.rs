@@ -3,6 +3,8 @@
 use std::fmt::Display;
 use std::net::SocketAddr;
 
+use proto::remote_write::RequestWriter;
+
 use super::compare::{Reply, compare};
 use super::data;
 use super::generator::{Generator, Question, Times};
@@ -23,6 +25,8 @@ pub struct Run {
     pub test: &'static str,
     /// When the data begins, milliseconds; a whole hour.
     pub base_ms: i64,
+    /// Makes the generator of a question from its seed and `base_ms`.
+    pub generator: fn(u64, i64) -> Generator,
     first: u64,
     questions: u64,
     data: u64,
@@ -34,6 +38,7 @@ impl Run {
         Run {
             test,
             base_ms,
+            generator: Generator::new,
             first: from_environment("PROMQL_SEED", 1),
             questions: from_environment("PROMQL_QUERIES", questions),
             data: from_environment("PROMQL_DATA", 1),
@@ -45,6 +50,11 @@ impl Run {
         data::series(self.data, self.base_ms)
     }
 
+    /// The further data of [`Generator::latest`].
+    pub fn latest(&self) -> RequestWriter {
+        data::latest(self.data, self.base_ms)
+    }
+
     /// Asks all questions; panics when answers differ, with the first few of those.
     pub fn compare(
         &self,
@@ -54,7 +64,7 @@ impl Run {
         let mut differences = Vec::new();
         let mut seen = Seen::default();
         for seed in self.first..self.first + self.questions {
-            let question = Generator::new(seed, self.base_ms).question();
+            let question = (self.generator)(seed, self.base_ms).question();
             let ours = granary(&question);
             let theirs = prometheus(&question);
             seen.count(&theirs);

@@ -15,6 +15,7 @@ const EXACT_METRICS: &[&str] = &[
     "latency_bucket",
     "build_info",
 ];
+const LATEST_METRICS: &[&str] = &["sent_bytes_total", "open_files", "server.größe"];
 const INEXACT_METRICS: &[&str] = &["temperature", "temperature", "odd"];
 const MATCHERS: &[&str] = &[
     "job=\"api\"",
@@ -55,6 +56,9 @@ const MOMENTS: &[&str] = &["deriv", "stddev_over_time", "stdvar_over_time"];
 
 impl Generator {
     fn metric(&mut self, exact: bool) -> Part {
+        if self.is_latest && self.random.one_in(3) {
+            return Part::new(self.random.pick(LATEST_METRICS), true);
+        }
         match exact || !self.random.one_in(5) {
             true => Part::new(self.random.pick(EXACT_METRICS), true),
             false => Part::new(self.random.pick(INEXACT_METRICS), false),
@@ -63,7 +67,12 @@ impl Generator {
 
     fn matchers(&mut self) -> String {
         let count = self.random.below(3);
-        let matchers: Vec<&str> = (0..count).map(|_| self.random.pick(MATCHERS)).collect();
+        let mut matchers: Vec<&str> = (0..count).map(|_| self.random.pick(MATCHERS)).collect();
+        // The labels of `absent` depend on the order of two matchers on one label, and the storage
+        // of 3.17 reorders them if it has data for that time.
+        if self.is_latest {
+            matchers.dedup_by_key(|matcher| matcher.split(['=', '!']).next());
+        }
         matchers.join(", ")
     }
 
@@ -79,7 +88,7 @@ impl Generator {
         Part::new(self.matched(&metric.text), metric.exact)
     }
 
-    fn matched(&mut self, metric: &str) -> String {
+    pub(super) fn matched(&mut self, metric: &str) -> String {
         match self.random.below(3) {
             0 => metric.to_owned(),
             1 => format!("{metric}{{{}}}", self.matchers()),
@@ -104,7 +113,7 @@ impl Generator {
     }
 
     /// Offset and `@`, in both orders.
-    fn shift(&mut self) -> String {
+    pub(super) fn shift(&mut self) -> String {
         if !self.random.one_in(5) {
             return String::new();
         }
@@ -135,7 +144,7 @@ impl Generator {
         format!("queue_length{{{matchers}}}{}", self.shift())
     }
 
-    fn duration(&mut self) -> &'static str {
+    pub(super) fn duration(&mut self) -> &'static str {
         self.random.pick(&["20s", "1m", "2m", "5m", "5m", "10m", "17m", "1h", "1h30m", "90s"])
     }
 
@@ -157,7 +166,7 @@ impl Generator {
         Part::new(format!("({})[{range}:{step}]{shift}", inner.text), inner.exact)
     }
 
-    fn matrix(&mut self, depth: usize, exact: bool) -> Part {
+    pub(super) fn matrix(&mut self, depth: usize, exact: bool) -> Part {
         match depth > 0 && self.random.one_in(4) {
             true => self.subquery(depth - 1, exact),
             false => self.range_selector(exact),

@@ -54,6 +54,9 @@ impl Generator {
             return self.selector(exact);
         }
         let depth = depth - 1;
+        if self.is_latest && self.random.one_in(3) {
+            return self.latest_vector(depth, exact);
+        }
         match self.random.below(13) {
             0 => self.selector(exact),
             1..=3 => self.over_time(depth, exact),
@@ -82,8 +85,7 @@ impl Generator {
             3 => format!("floor({})", self.timestamp()),
             4 => format!("vector({})", self.number()),
             _ => match self.random.pick(ROUNDING) {
-                // 2.42 refuses to drop the names of an `or` whose sides differ in them; 3.14 does
-                // it.
+                // 2.42 refuses to drop the names of an `or` whose sides differ in them.
                 "-" if !inner.contains(" or ") => format!("-({inner})"),
                 "-" | "+" => format!("+({inner})"),
                 function => format!("{function}({inner})"),
