@@ -17,7 +17,10 @@ const HINTS: [(&str, &str); 7] = [
     ("comments must be separated", "put a space before #"),
     ("expected comment or line break", "put a space before #, and begin the text on the next line"),
     ("scanning an anchor or alias", "put a text that begins with * or & in quotes"),
-    ("unknown anchor", "put a text that begins with * in quotes, or a space behind an alias"),
+    (
+        "reference to unknown value",
+        "put a text that begins with * in quotes, or a space behind an alias",
+    ),
     ("expected string", "put a text that begins with { or [ in quotes"),
     ("invalid i64", "write a whole number in digits, such as 1000"),
 ];

@@ -2,8 +2,8 @@
 //!
 //! Floats are written and read as XOR chunks (encoding 1), native histograms with integer (2) or
 //! float counts (3). Merges also write the chunks of Thanos' downsampled blocks (0xff). XOR2 chunks
-//! (4) and histograms with start timestamps (5 and 6) are only read. Any other encoding is an error,
-//! and is never skipped. Packed blocks have decimal chunks (0xfd), which are granary's own.
+//! (4) and histograms with start timestamps (5 and 6) are only read. Any other encoding is an
+//! error, and is never skipped. Packed blocks have decimal chunks (0xfd), which are granary's own.
 //!
 //! ```
 //! let mut chunk = storage::chunk::XorEncoder::default();

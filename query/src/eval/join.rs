@@ -63,7 +63,8 @@ impl Run<'_> {
             return Ok(());
         }
         let swapped = matching.cardinality == Cardinality::OneToMany;
-        let (left, right) = ((left, matching.fill_left), (right, matching.fill_right));
+        let left = (left, matching.fill_left);
+        let right = (right, matching.fill_right);
         let ((many, many_fill), (one, one_fill)) =
             if swapped { (right, left) } else { (left, right) };
         let keying = Keying::matching(self, matching);

@@ -13,7 +13,7 @@ pub fn tree(expr: &query::syntax::Expr) -> Value {
         return Value::Null;
     }
     let mut tree = serde_json::from_slice(&written).expect("it is JSON");
-    sort_matchers(&mut tree);
+    normalize(&mut tree);
     tree
 }
 
@@ -37,13 +37,17 @@ fn levels(json: &[u8]) -> usize {
     deepest
 }
 
-fn sort_matchers(tree: &mut Value) {
+fn normalize(tree: &mut Value) {
     if let Some(Value::Array(matchers)) = tree.get_mut("matchers") {
         matchers.sort_by_key(Value::to_string);
+        // Such a name is printed only as its matcher.
+        if tree["name"].as_str().is_some_and(|name| !name.is_ascii() || name.contains('.')) {
+            tree["name"] = "".into();
+        }
     }
     match tree {
-        Value::Array(items) => items.iter_mut().for_each(sort_matchers),
-        Value::Object(fields) => fields.values_mut().for_each(sort_matchers),
+        Value::Array(items) => items.iter_mut().for_each(normalize),
+        Value::Object(fields) => fields.values_mut().for_each(normalize),
         _ => {}
     }
 }

@@ -207,10 +207,12 @@ impl Data {
     /// A counter that restarts now and then, and is often unchanged.
     fn native_histogram(&mut self, schema: i32) -> Vec<(i64, FlatHistogram)> {
         let custom_values = if schema == CUSTOM_SCHEMA { vec![0.0, 1.0, 2.5] } else { Vec::new() };
-        let (mut buckets, mut sum) = (BTreeMap::new(), 0.0);
+        let mut buckets = BTreeMap::new();
+        let mut sum = 0.0;
         let samples = (0..STEPS).map(|step| {
             if self.random.one_in(30) {
-                (buckets, sum) = (BTreeMap::new(), 0.0);
+                buckets.clear();
+                sum = 0.0;
             }
             for _ in 0..self.random.below(3) {
                 *buckets.entry(self.number(4) as i32).or_insert(0.0) += 1.0;

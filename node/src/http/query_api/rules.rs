@@ -108,7 +108,8 @@ impl QueryApi {
             let Gathered { reports, missing } = rules.reporter.gather_rules(&options.scope).await;
             let state = rules.reporter.cluster.state();
             let has_evaluator = !state.rules.evaluators.nodes.is_empty();
-            let (ruler, scope) = (rules.ruler.clone(), options.scope.clone());
+            let ruler = rules.ruler.clone();
+            let scope = options.scope.clone();
             let merging = running.compute(move || {
                 let reports = reports.iter().map(|(_, of)| &of.groups[..]);
                 let mut statuses = ruler.merge_reports(&state, &scope, reports);

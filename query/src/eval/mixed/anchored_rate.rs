@@ -65,7 +65,8 @@ pub(super) fn increase(
 fn with_zeros(columns: &Columns, range: Range<usize>, after_ms: i64) -> Columns {
     let mut floats = Columns::default();
     for at in range.clone() {
-        let (start_ms, time_ms) = (columns.start_timestamp(at), columns.timestamps[at]);
+        let start_ms = columns.start_timestamp(at);
+        let time_ms = columns.timestamps[at];
         let has_started = match at == range.start {
             true => start_ms != 0 && after_ms < start_ms && start_ms < time_ms,
             false => restarted(columns, at),

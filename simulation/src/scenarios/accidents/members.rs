@@ -184,7 +184,8 @@ fn a_grown_node_without_a_bucket_needs_all_nodes_only_for_older_times() {
         run_alone_with(&mut nodes[0], |node| write_at(node, TENANT, "m", now_ms()));
         nodes.iter_mut().for_each(Node::start);
         wait_ready(&nodes);
-        pause(90_000);
+        // A query reads five minutes before its range.
+        pause(390_000);
         write_aged(&nodes[0], 0);
         nodes[0].stop();
         let count = |range| {
