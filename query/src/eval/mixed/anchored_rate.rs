@@ -48,14 +48,14 @@ pub(super) fn increase(
     if call.function == Window::Delta || columns.start_timestamps.is_empty() {
         return;
     }
-    for step in 0..call.windows.count {
+    for (step, value) in out.values[..call.windows.count].iter_mut().enumerate() {
         let visible = call.windows.visible(reach, step, &columns.timestamps);
         if history.kinds(&visible) == Kinds::Floats {
             let after_ms = call.windows.start(step).saturating_sub(reach.lookback);
             let floats = with_zeros(columns, visible, after_ms);
             let window = Windows { first_end: call.windows.end(step), count: 1, ..call.windows };
             window.sweep(&floats.timestamps, |_, seen| {
-                out.values[step] = kernels::increase_of(call, reach, step, &floats, seen);
+                *value = kernels::increase_of(call, reach, step, &floats, seen);
             });
         }
     }
