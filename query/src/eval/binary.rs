@@ -109,6 +109,7 @@ impl WithScalar {
             let scalar = ValueRef::Float(self.scalar.at(step));
             let (a, b) = if self.scalar_first { (scalar, value) } else { (value, scalar) };
             let result = self.operation.apply_to_kinds(a, b, value, &mut notes);
+            let result = result.map_err(|note| notes.add(note)).unwrap_or_default();
             put(result, step, &mut row.values, &mut row.histograms);
         }
         notes

@@ -32,6 +32,13 @@ struct Join<'m> {
     one_fill: Option<f64>,
 }
 
+/// The rows so far.
+struct Joined {
+    rows: Matrix,
+    /// The steps at which the current group has a pair that the operator takes.
+    matched: Vec<bool>,
+}
+
 /// A series of one side, without its floats. A fill has no histograms.
 struct Partner<'m> {
     labels: &'m [PairId],
@@ -86,22 +93,20 @@ impl Run<'_> {
         if join.many_fill.is_some() || join.one_fill.is_some() {
             many_present.fill(true);
         }
-        let mut out = Matrix::new(grid.count);
+        let mut out = Joined { rows: Matrix::new(grid.count), matched: vec![false; grid.count] };
         for group in 0..groups.len() {
             self.check_cancel()?;
             let none: &[usize] = &[];
             let ones = ones.get(group).map_or(none, Vec::as_slice);
             let many = many.get(group).map_or(none, Vec::as_slice);
             self.check_unique_one(join, &groups, group, ones, &many_present)?;
-            if join.matching.cardinality == Cardinality::OneToOne {
-                check_unique_many(join, many, ones)?;
-            }
+            out.matched.fill(false);
             for (many, one) in many.iter().flat_map(|m| ones.iter().map(move |o| (*m, *o))) {
                 self.join_pair(join, many, one, &mut out)?;
             }
             self.fill_group(join, groups.labels.get(group), many, ones, &mut out)?;
         }
-        Ok(out)
+        Ok(out.rows)
     }
 
     /// The series of each group.
@@ -155,7 +160,7 @@ impl Run<'_> {
         join: &Join<'_>,
         many: usize,
         one: usize,
-        out: &mut Matrix,
+        out: &mut Joined,
     ) -> Result<(), QueryError> {
         let many_values = join.many.values(many);
         let one_values = join.one.values(one);
@@ -169,18 +174,18 @@ impl Run<'_> {
     }
 
     /// `fill`, `fill_left` and `fill_right`: joins the series of a group with a value wherever the
-    /// other side has none.
+    /// other side has none. As in Prometheus, an invalid operation leaves the `one` side unmatched.
     fn fill_group(
         &mut self,
         join: &Join<'_>,
         key: &[PairId],
         many: &[usize],
         ones: &[usize],
-        out: &mut Matrix,
+        out: &mut Joined,
     ) -> Result<(), QueryError> {
         let none = HistogramColumn::default();
         if let Some(fill) = join.one_fill {
-            let fills = fills(&join.one, ones, fill);
+            let fills = fills(&steps_present(&join.one, ones), fill);
             for many in many {
                 self.join_values(
                     join,
@@ -192,7 +197,7 @@ impl Run<'_> {
             }
         }
         if let Some(fill) = join.many_fill {
-            let fills = fills(&join.many, many, fill);
+            let fills = fills(&out.matched, fill);
             for one in ones {
                 self.join_values(
                     join,
@@ -213,7 +218,7 @@ impl Run<'_> {
         many: Partner<'_>,
         one: Partner<'_>,
         values_at: impl Fn(usize) -> (f64, f64),
-        out: &mut Matrix,
+        out: &mut Joined,
     ) -> Result<(), QueryError> {
         let swapped = join.matching.cardinality == Cardinality::OneToMany;
         let (left, right) = match swapped {
@@ -221,12 +226,13 @@ impl Run<'_> {
             false => (many.histograms, one.histograms),
         };
         let of_floats = left.is_empty() && right.is_empty() && !join.operation.op.is_trim();
-        self.advance(out.steps())?;
+        let is_one_to_one = join.matching.cardinality == Cardinality::OneToOne;
+        self.advance(out.matched.len())?;
         let at_most = [self.reserve_copies(left)?, self.reserve_copies(right)?];
-        let mut values = vec![ABSENT; out.steps()];
+        let mut values = vec![ABSENT; out.matched.len()];
         let mut histograms = HistogramColumn::default();
         let mut notes = NoteSet::default();
-        for step in 0..values.len() {
+        for (step, matched) in out.matched.iter_mut().enumerate() {
             let (m, o) = values_at(step);
             if !is_present(m) || !is_present(o) {
                 continue;
@@ -235,12 +241,16 @@ impl Run<'_> {
             let (a, b) = if swapped { (o, m) } else { (m, o) };
             if of_floats {
                 values[step] = join.operation.apply(a, b, a);
-                continue;
+            } else {
+                let a = ValueRef::at(a, left, step);
+                let b = ValueRef::at(b, right, step);
+                let value = join.operation.apply_to_kinds(a, b, a, &mut notes);
+                let Ok(value) = value.map_err(|note| notes.add(note)) else { continue };
+                put(value, step, &mut values, &mut histograms);
             }
-            let a = ValueRef::at(a, left, step);
-            let b = ValueRef::at(b, right, step);
-            let value = join.operation.apply_to_kinds(a, b, a, &mut notes);
-            put(value, step, &mut values, &mut histograms);
+            if std::mem::replace(matched, true) && is_one_to_one {
+                return Err(QueryError::execution(MANY_TO_ONE));
+            }
         }
         self.add_notes(join.operation.at, notes, &[]);
         if !any_present(&values) {
@@ -251,7 +261,7 @@ impl Run<'_> {
         let drop_name = delayed && join.operation.returns_bool;
         let values = Values::Owned(values.into_boxed_slice());
         drop(at_most);
-        self.keep(out, Row { labels: &labels, drop_name, values, histograms })
+        self.keep(&mut out.rows, Row { labels: &labels, drop_name, values, histograms })
     }
 
     /// The labels that two series have when they are joined.
@@ -289,24 +299,7 @@ fn steps_present(matrix: &Matrix, members: &[usize]) -> Vec<bool> {
     present
 }
 
-/// The value `fill` at each step at which none of these series has one.
-fn fills(matrix: &Matrix, members: &[usize], fill: f64) -> Vec<f64> {
-    let present = steps_present(matrix, members);
-    present.into_iter().map(|present| if present { ABSENT } else { fill }).collect()
-}
-
-/// Fails if two series of the left side match the same series of the right side at the same step.
-fn check_unique_many(join: &Join<'_>, many: &[usize], ones: &[usize]) -> Result<(), QueryError> {
-    if many.len() < 2 {
-        return Ok(());
-    }
-    for step in 0..join.many.steps() {
-        let many = many.iter().filter(|index| is_present(join.many.at(**index, step)));
-        let has_partner = join.one_fill.is_some()
-            || ones.iter().any(|index| is_present(join.one.at(*index, step)));
-        if has_partner && many.count() > 1 {
-            return Err(QueryError::execution(MANY_TO_ONE));
-        }
-    }
-    Ok(())
+/// The value `fill` at each step that is not taken.
+fn fills(taken: &[bool], fill: f64) -> Vec<f64> {
+    taken.iter().map(|taken| if *taken { ABSENT } else { fill }).collect()
 }

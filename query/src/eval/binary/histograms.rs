@@ -11,22 +11,24 @@ use crate::eval::{Value, ValueRef, is_present};
 use crate::syntax::BinaryOp;
 
 impl Operation {
-    /// Applies the operator. There is no result if a filter drops the value, or if the operator
-    /// does not take operands of these kinds, which is noted. A filter's result is `kept`.
+    /// Applies the operator. A filter's result is `kept`, or `None` if it drops the value.
+    ///
+    /// # Errors
+    /// The operator does not take these operands.
     pub(in crate::eval) fn apply_to_kinds(
         self,
         a: ValueRef<'_>,
         b: ValueRef<'_>,
         kept: ValueRef<'_>,
         notes: &mut NoteSet,
-    ) -> Option<Value> {
+    ) -> Result<Option<Value>, Note> {
         use BinaryOp::*;
         use ValueRef::{Float, Histogram};
-        match (a, self.op, b) {
+        Ok(match (a, self.op, b) {
             (Float(a), op, Float(b)) if !op.is_trim() => {
                 let value = match kept {
                     Float(kept) => self.apply(a, b, kept),
-                    Histogram(_) => return None,
+                    Histogram(_) => return Ok(None),
                 };
                 is_present(value).then_some(Value::Float(value))
             }
@@ -43,16 +45,13 @@ impl Operation {
             (Histogram(histogram), TrimLower, Float(limit)) => {
                 changed(histogram, |histogram| histogram.trim(limit, Trim::KeepAbove))
             }
-            (Histogram(a), Add | Sub, Histogram(b)) => self.sum(a, b, notes),
+            (Histogram(a), Add | Sub, Histogram(b)) => Some(self.sum(a, b, notes)?),
             (Histogram(a), Equal, Histogram(b)) => self.filtered(a.same(b), a),
             (Histogram(a), NotEqual, Histogram(b)) => self.filtered(!a.same(b), a),
             (a, op, b) => {
-                let lhs = kind(a);
-                let rhs = kind(b);
-                notes.add(Note::IncompatibleTypes { lhs, op: op.name(), rhs });
-                None
+                return Err(Note::IncompatibleTypes { lhs: kind(a), op: op.name(), rhs: kind(b) });
             }
-        }
+        })
     }
 
     fn filtered(self, holds: bool, kept: &Arc<FloatHistogram>) -> Option<Value> {
@@ -62,13 +61,13 @@ impl Operation {
         holds.then(|| Value::Histogram(Arc::clone(kept)))
     }
 
-    /// Sum or difference; `None` if bucket layouts or counter reset hints contradict each other.
+    /// Sum or difference. It fails if bucket layouts or counter reset hints contradict each other.
     fn sum(
         self,
         a: &Arc<FloatHistogram>,
         b: &FloatHistogram,
         notes: &mut NoteSet,
-    ) -> Option<Value> {
+    ) -> Result<Value, Note> {
         let mut sum = a.as_ref().clone();
         let is_difference = self.op == BinaryOp::Sub;
         let merged = if is_difference { sum.subtract(b) } else { sum.add(b) };
@@ -76,20 +75,16 @@ impl Operation {
             true => HistogramOperation::Subtraction,
             false => HistogramOperation::Addition,
         };
-        let Ok(merged) = merged else {
-            notes.add(Note::IncompatibleBuckets { op: self.op.name() });
-            return None;
-        };
+        let merged = merged.map_err(|_| Note::IncompatibleBuckets { op: self.op.name() })?;
         if merged.resets_conflict {
-            notes.add(Note::ResetsConflict(operation));
-            return None;
+            return Err(Note::ResetsConflict(operation));
         }
         notes.add_merged(merged, operation);
         if is_difference {
             sum.counter_reset_hint = CounterResetHint::Gauge;
         }
         sum.compact();
-        Some(sum.into())
+        Ok(sum.into())
     }
 }
 
