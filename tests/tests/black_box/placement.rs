@@ -10,7 +10,7 @@ use serde_json::Value;
 use tests::clock::{now_ms, pause, wait_for};
 use tests::http::Response;
 use tests::workload::{Workload, read_back};
-use tests::{Cluster, ClusterPlan, Node, bucket, query, tls, write};
+use tests::{Cluster, ClusterPlan, Node, bucket, parts, query, tls, write};
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const LIMIT: Duration = Duration::from_secs(90);
@@ -288,12 +288,11 @@ fn a_small_tenant_has_two_blocks_per_window() {
 }
 
 #[test]
-#[ignore = "needs the program of the last release in RELEASED_GRANARY"]
 fn a_rolling_update_refuses_no_write_and_then_places_the_tenants() {
-    let before = std::env::var_os("RELEASED_GRANARY").expect("RELEASED_GRANARY is set");
+    let Some(before) = parts::released_granary() else { return };
     let (mut cluster, _) = make(6, 0, &[]);
     for node in &mut cluster.nodes {
-        node.program = Some(before.clone().into());
+        node.program = Some(before.clone());
         node.start();
     }
     cluster.nodes.iter_mut().for_each(Node::wait_ready);

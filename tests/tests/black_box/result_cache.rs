@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tests::clock::{now_ms, wait_for};
 use tests::query::{self, seconds};
-use tests::{Cluster, ClusterPlan, Node, http, write};
+use tests::{Cluster, ClusterPlan, Node, http, parts, write};
 
 use crate::import::import;
 
@@ -121,12 +121,11 @@ fn a_graph_follows_a_backlog_an_import_and_a_deletion_for_each_user() {
 }
 
 #[test]
-#[ignore = "needs the program of the last release in RELEASED_GRANARY"]
 fn a_graph_stays_right_through_a_rolling_update() {
-    let before = std::env::var_os("RELEASED_GRANARY").expect("RELEASED_GRANARY is set");
+    let Some(before) = parts::released_granary() else { return };
     let mut cluster = plan().make();
     for node in &mut cluster.nodes {
-        node.program = Some(before.clone().into());
+        node.program = Some(before.clone());
         node.start();
     }
     cluster.wait_ready();

@@ -356,7 +356,7 @@ fn a_proxy_can_only_narrow_the_selectors_of_its_user() {
 }
 
 #[test]
-#[ignore = "needs the program of the last release in RELEASED_GRANARY"]
 fn selectors_hold_while_other_nodes_run_the_last_release() {
-    check_case(0, 3, Some(std::env::var_os("RELEASED_GRANARY").expect("it is set").into()));
+    let Some(before) = tests::parts::released_granary() else { return };
+    check_case(0, 3, Some(before));
 }
