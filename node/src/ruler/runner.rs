@@ -17,6 +17,7 @@ use super::deferred::Retries;
 use super::definition::{Definition, Named};
 use super::endings::Ending;
 use super::handed_over::HandedOver;
+use super::inheriting::Predecessor;
 use super::results::Results;
 use super::schedule::{Due, Patience, Schedule, Step};
 use super::source::{Met, Obstacle, TenantSource};
@@ -261,6 +262,9 @@ impl<'r> Runner<'r> {
         let mut next = self.provisional.clone().unwrap_or_else(|| self.finished.clone());
         if !definition.group.has_alerts() || next.time_ms >= Some(time_ms) {
             return;
+        }
+        if next.time_ms.is_none() {
+            Box::pin(self.ruler.inherit_timers(&mut next, Predecessor::Node, time_ms)).await;
         }
         let source = TenantSource::new(self.ruler, &definition, Patience::Partial);
         for (at, rule) in definition.group.rules.iter().enumerate() {

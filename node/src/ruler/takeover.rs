@@ -11,13 +11,14 @@ use rules::{ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Rule, SavedAlert, Takeover};
 use super::board::Evaluated;
 use super::deferred::Deferred;
 use super::definition::{Definition, WAITING};
+use super::inheriting::Predecessor;
 use super::runner::Runner;
 use super::schedule::Patience;
 use super::source::{Obstacle, TenantSource, quoted};
 use super::waits::Wait;
 
 /// The last finished time is first looked for in so much time, which needs no bucket; milliseconds.
-const RECENT_MS: i64 = 10 * 60_000;
+pub(super) const RECENT_MS: i64 = 10 * 60_000;
 
 type Saved = BTreeMap<Labels, SavedAlert>;
 
@@ -38,7 +39,8 @@ impl Runner<'_> {
         }
         let Some(finished_ms) = found? else {
             if now_ms - first_ms < RECENT_MS {
-                Box::pin(self.inherit_timers(first_ms)).await;
+                let from = Predecessor::Prometheus;
+                Box::pin(self.ruler.inherit_timers(&mut self.finished, from, first_ms)).await;
             }
             return Ok(first_ms + definition.start_delay_ms());
         };

@@ -130,6 +130,34 @@ fn each_list_has_the_firing_alerts_while_their_group_moves() {
 }
 
 #[test]
+fn a_group_that_moves_in_an_outage_continues_the_timers_that_can_be_read() {
+    simulate(|| {
+        let mut nodes = started(cluster::<3>(&["--receive.replication-factor=1"]));
+        for pod in 0..30 {
+            send(&nodes[0], &[("__name__", "down"), ("pod", &pod.to_string())], 1.0);
+        }
+        nodes[0]
+            .add_group(TENANT, "{name: g, interval: 5s, rules: [{alert: A, expr: down, for: 1h}]}");
+        wait_values(&nodes[0], "count(ALERTS_FOR_STATE)", &["30"]);
+        let since = list(&nodes[0], "alerts").unwrap()["alerts"][0]["activeAt"].clone();
+        let group = &list(&nodes[0], "rules").unwrap()["groups"][0];
+        let at = nodes.iter().position(|node| group["evaluator"] == *node.name).unwrap();
+        pause(10_000);
+        nodes[at].kill();
+        pause(60_000);
+        let partial = |route: &str| {
+            let path = format!("/api/v1/{route}&partial_response=true");
+            query::answer(nodes[(at + 1) % 3].get(&path)).unwrap()
+        };
+        let readable = partial("query?query=down*on(pod)ALERTS_FOR_STATE").series().len();
+        let alerts = partial("alerts?").data;
+        let alerts = alerts["alerts"].as_array().unwrap();
+        let continued = alerts.iter().filter(|alert| alert["activeAt"] == since).count();
+        assert!(readable > 0 && continued == readable, "{readable} timers, and {alerts:?}");
+    });
+}
+
+#[test]
 fn a_new_group_continues_the_timers_of_a_prometheus() {
     simulate(|| {
         let [node] = started(cluster(&[]));
