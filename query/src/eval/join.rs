@@ -1,5 +1,7 @@
 //! Arithmetic and comparison of two vectors: one hash join on label ids for all steps.
 
+use std::collections::BTreeMap;
+
 use super::binary::Operation;
 use super::groups::{Groups, Keying};
 use super::labels::with_label;
@@ -37,6 +39,8 @@ struct Joined {
     rows: Matrix,
     /// The steps at which the current group has a pair that the operator takes.
     matched: Vec<bool>,
+    /// The same by the labels of the result, where a filter could hide a duplicate from `rows`.
+    filtered: BTreeMap<Vec<PairId>, Vec<bool>>,
 }
 
 /// A series of one side, without its floats. A fill has no histograms.
@@ -93,7 +97,8 @@ impl Run<'_> {
         if join.many_fill.is_some() || join.one_fill.is_some() {
             many_present.fill(true);
         }
-        let mut out = Joined { rows: Matrix::new(grid.count), matched: vec![false; grid.count] };
+        let rows = Matrix::new(grid.count);
+        let mut out = Joined { rows, matched: vec![false; grid.count], filtered: BTreeMap::new() };
         for group in 0..groups.len() {
             self.check_cancel()?;
             let none: &[usize] = &[];
@@ -101,6 +106,7 @@ impl Run<'_> {
             let many = many.get(group).map_or(none, Vec::as_slice);
             self.check_unique_one(join, &groups, group, ones, &many_present)?;
             out.matched.fill(false);
+            out.filtered.clear();
             for (many, one) in many.iter().flat_map(|m| ones.iter().map(move |o| (*m, *o))) {
                 self.join_pair(join, many, one, &mut out)?;
             }
@@ -232,6 +238,10 @@ impl Run<'_> {
         let mut values = vec![ABSENT; out.matched.len()];
         let mut histograms = HistogramColumn::default();
         let mut notes = NoteSet::default();
+        let mut filtered = (!join.operation.renames() && !join.include.is_empty()).then(|| {
+            let labels = self.joined_labels(join, many.labels, one.labels).to_vec();
+            out.filtered.entry(labels).or_insert_with(|| vec![false; values.len()])
+        });
         for (step, matched) in out.matched.iter_mut().enumerate() {
             let (m, o) = values_at(step);
             if !is_present(m) || !is_present(o) {
@@ -250,6 +260,9 @@ impl Run<'_> {
             }
             if std::mem::replace(matched, true) && is_one_to_one {
                 return Err(QueryError::execution(MANY_TO_ONE));
+            }
+            if filtered.as_mut().is_some_and(|steps| std::mem::replace(&mut steps[step], true)) {
+                return Err(QueryError::execution(NOT_UNIQUE));
             }
         }
         self.add_notes(join.operation.at, notes, &[]);
