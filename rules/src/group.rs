@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use proto::labels::{METRIC_NAME, check_label};
 use proto::{Labels, MatchOp, Matcher};
-use query::syntax::{Type, parse_duration_ms};
+use query::syntax::parse_duration_ms;
 use query::{Engine, QueryTimes};
 
 use crate::alerts::{ALERT_NAME, ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE};
@@ -168,9 +168,6 @@ impl Rule {
             Some(feature) => format!("expr: {error}; {feature} is MetricsQL, not PromQL"),
             None => format!("expr: {error}"),
         })?;
-        if !matches!(plan.expr().value_type(), Type::Vector | Type::Scalar) {
-            return Err("expr gives neither an instant vector nor a scalar".to_owned());
-        }
         check_labels(&spec.labels)?;
         check_label(METRIC_NAME, name_of(spec)).map_err(|error| error.to_string())?;
         let mut labels = of_group.clone();

@@ -58,13 +58,20 @@ fn a_file_may_be_empty() {
 }
 
 #[test]
+fn a_rule_whose_result_has_the_wrong_type_keeps_no_file_from_loading() {
+    for expr in ["up[5m]", "'\"text\"'"] {
+        let groups = read(&FILE.replace("sum(up) by (job)", expr)).unwrap();
+        assert_eq!(groups[0].group.rules.len(), 2);
+    }
+}
+
+#[test]
 fn each_mistake_is_named_with_its_line_and_rule() {
     let always = "line 11, group \"a\", rule 2 \"Always\": ";
     let sum = "line 8, group \"a\", rule 1 \"job:up:sum\": ";
     let group = "line 3, group \"a\": ";
     for (right, wrong, place, cause) in [
         ("by (job)", "by job", sum, "expr: 1:"),
-        ("sum(up) by (job)", "up[5m]", sum, "expr gives neither"),
         ("    expr: 1\n", "", always, "expr is missing"),
         ("for: 0", "for: 5", always, "for is \"5\", not a duration"),
         ("for: 0", "record: b", always, "a rule needs either"),

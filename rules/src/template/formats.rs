@@ -62,7 +62,7 @@ pub(super) fn duration(seconds: f64) -> String {
 }
 
 pub(crate) fn histogram_text(histogram: &FloatHistogram) -> String {
-    let number = |value: f64| gotmpl::Value::Float(value).to_string();
+    let number = query::go_general;
     let mut text = format!("{{count:{}, sum:{}", number(histogram.count), number(histogram.sum));
     for bucket in histogram.all_buckets().filter(|bucket| bucket.count != 0.0) {
         let open = if bucket.lower_inclusive { '[' } else { '(' };
