@@ -5,11 +5,11 @@ use super::Reason;
 /// Longest value of an external label in bytes.
 const VALUE_BYTES_MAX: usize = 1024;
 
-/// Name of a label: letters, digits and `_`, no digit first, not reserved by `__`.
+/// Name of a label: letters, `_` and, after the first character, digits and dots. `__` is reserved.
 pub fn label_name(text: &str) -> Result<String, Reason> {
-    let digit_first = text.starts_with(|c: char| c.is_ascii_digit());
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
-    if text.is_empty() || digit_first || !is_plain {
+    let is_letter = |c: char| c.is_alphabetic() || c == '_';
+    let is_plain = text.chars().all(|c| is_letter(c) || c.is_ascii_digit() || c == '.');
+    if !text.starts_with(is_letter) || !is_plain {
         return Err(format!("has no valid label name ({text:?})"));
     }
     match text.starts_with("__") {
@@ -93,6 +93,7 @@ mod tests {
         assert_eq!(read("receive_replica=a"), one);
         assert_eq!(read(r#"a="x,y", b="\"q\"\\""#)[1].1, "\"q\"\\");
         assert_eq!(read(r#"a="x,y",b=z"#).len(), 2);
+        assert_eq!(read("k8s.cluster=eu, région=x")[1].0, "région");
     }
 
     #[test]
@@ -117,6 +118,7 @@ mod tests {
             "a=\"\\x\"",
             "a=b,",
             "a-b=c",
+            ".a=b",
         ] {
             assert!(labels(text).is_err(), "{text}");
         }
