@@ -90,6 +90,11 @@ impl RuleState {
         &self.series
     }
 
+    /// Counts further series as part of its last result, so that the next one ends them.
+    pub fn add_series(&mut self, series: Vec<Labels>) {
+        Arc::make_mut(&mut self.series).extend(series);
+    }
+
     /// The templates that failed for its last result.
     pub fn template_failures(&self) -> &TemplateFailures {
         &self.failures

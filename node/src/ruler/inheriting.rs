@@ -1,4 +1,5 @@
-//! Continues `for` timers where a group has no finished state to restore.
+//! Lets a new group continue the `for` timers of a Prometheus that has evaluated the same alerts
+//! and writes to the tenant. Otherwise, they would resolve when that Prometheus stops.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,49 +8,29 @@ use proto::labels::METRIC_NAME;
 use proto::{Labels, LabelsBuilder};
 use rules::{ALERTS_FOR_STATE, SavedAlert};
 
-use super::Ruler;
-use super::board::{Evaluated, Outcome};
+use super::board::Outcome;
 use super::missed::USUAL_DELAY_MS;
+use super::runner::Runner;
 use super::schedule::Patience;
 use super::source::{TenantSource, quoted};
-use super::takeover::RECENT_MS;
 
 /// Prometheus' default, which may be longer than that of granary's flag.
 const DEFAULT_INTERVAL_MS: i64 = 60_000;
 
-/// Whose timers a group continues.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Predecessor {
-    /// A server that has evaluated the alerts of a new group, and writes to the tenant. They would
-    /// otherwise resolve when it stops. Only its series have a replica label.
-    Prometheus,
-    /// The former evaluator, while an outage hides a part of what it has written.
-    Node,
-}
-
-impl Ruler {
+impl Runner<'_> {
     /// A failed query only restarts the timers, so it never holds up the group.
-    pub(super) async fn inherit_timers(
-        &self,
-        state: &mut Evaluated,
-        from: Predecessor,
-        time_ms: i64,
-    ) {
-        let definition = state.definition.clone();
+    pub(super) async fn inherit_timers(&mut self, time_ms: i64) {
+        let definition = self.finished.definition.clone();
         let data_ms = time_ms - definition.group.query_offset_ms;
         for (at, rule) in definition.group.rules.iter().enumerate() {
             if rule.alerting.as_ref().is_none_or(|it| it.for_ms == 0) {
                 continue;
             }
-            let source = TenantSource::new(self, &definition, Patience::WithoutBucket).one_by_one();
+            let source =
+                TenantSource::new(self.ruler, &definition, Patience::WithoutBucket).one_by_one();
             let mut options = source.own_options();
-            let fresh_ms = match from {
-                // A server that has stopped leaves an outdated timer.
-                Predecessor::Prometheus => {
-                    definition.interval_ms.max(DEFAULT_INTERVAL_MS) + USUAL_DELAY_MS
-                }
-                Predecessor::Node => definition.interval_ms + RECENT_MS,
-            };
+            // A server that has stopped leaves an outdated timer.
+            let fresh_ms = definition.interval_ms.max(DEFAULT_INTERVAL_MS) + USUAL_DELAY_MS;
             options.lookback = Duration::from_millis(fresh_ms.unsigned_abs());
             let replica_labels = std::mem::take(&mut options.replica_labels);
             let query = format!("{ALERTS_FOR_STATE}{{alertname={}}}", quoted(&rule.name));
@@ -60,27 +41,26 @@ impl Ruler {
             let mut outcome = Outcome::default();
             source.evaluate_rule(&mut outcome, at, time_ms).await;
             let others = others.samples.iter().map(|it| (&it.labels, it.value.float()));
-            let alerts = outcome.state.alerts().keys().collect();
-            let saved = timers_of(&alerts, others, from, &replica_labels);
+            let saved =
+                timers_of(&outcome.state.alerts().keys().collect(), others, &replica_labels);
             if !saved.is_empty() {
                 outcome.state.restore(rule, &saved, time_ms, definition.interval_ms, |_| false);
-                state.outcomes[at].state = outcome.state;
+                self.finished.outcomes[at].state = outcome.state;
             }
         }
     }
 }
 
-/// When each alert began on the first of its servers.
+/// When each alert began on the first of its servers. Only their series have a replica label, so no
+/// timer comes from one of granary's own groups.
 fn timers_of<'l>(
     alerts: &BTreeSet<&Labels>,
     others: impl Iterator<Item = (&'l Labels, f64)>,
-    from: Predecessor,
     replica_labels: &[String],
 ) -> BTreeMap<Labels, SavedAlert> {
     let mut saved = BTreeMap::new();
     for (labels, seconds) in others.filter(|(_, seconds)| *seconds > 0.0) {
-        let is_sent = replica_labels.iter().any(|name| labels.get(name).is_some());
-        if is_sent != (from == Predecessor::Prometheus) {
+        if replica_labels.iter().all(|name| labels.get(name).is_none()) {
             continue;
         }
         // An aggregation removes the Operator's external label in granary, but not in Prometheus.
@@ -121,8 +101,7 @@ mod tests {
         ];
         let others = others.map(|(text, seconds)| (labels(text), seconds));
         let others = others.iter().map(|(labels, seconds)| (labels, *seconds));
-        let replica = ["replica".to_owned()];
-        let found = timers_of(&alerts.iter().collect(), others, Predecessor::Prometheus, &replica);
+        let found = timers_of(&alerts.iter().collect(), others, &["replica".to_owned()]);
         let found = Vec::from_iter(found.iter().map(|(it, saved)| (it, saved.active_ms)));
         assert_eq!(found, [(&alerts[0], 50_000), (&alerts[4], 20_000)]);
     }

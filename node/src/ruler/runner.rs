@@ -17,7 +17,6 @@ use super::deferred::Retries;
 use super::definition::{Definition, Named};
 use super::endings::Ending;
 use super::handed_over::HandedOver;
-use super::inheriting::Predecessor;
 use super::results::Results;
 use super::schedule::{Due, Patience, Schedule, Step};
 use super::source::{Met, Obstacle, TenantSource};
@@ -264,7 +263,7 @@ impl<'r> Runner<'r> {
             return;
         }
         if next.time_ms.is_none() {
-            Box::pin(self.ruler.inherit_timers(&mut next, Predecessor::Node, time_ms)).await;
+            Box::pin(self.restore_readable(&mut next, time_ms)).await;
         }
         let source = TenantSource::new(self.ruler, &definition, Patience::Partial);
         for (at, rule) in definition.group.rules.iter().enumerate() {

@@ -11,14 +11,13 @@ use rules::{ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Rule, SavedAlert, Takeover};
 use super::board::Evaluated;
 use super::deferred::Deferred;
 use super::definition::{Definition, WAITING};
-use super::inheriting::Predecessor;
 use super::runner::Runner;
 use super::schedule::Patience;
 use super::source::{Obstacle, TenantSource, quoted};
 use super::waits::Wait;
 
 /// The last finished time is first looked for in so much time, which needs no bucket; milliseconds.
-pub(super) const RECENT_MS: i64 = 10 * 60_000;
+const RECENT_MS: i64 = 10 * 60_000;
 
 type Saved = BTreeMap<Labels, SavedAlert>;
 
@@ -39,8 +38,7 @@ impl Runner<'_> {
         }
         let Some(finished_ms) = found? else {
             if now_ms - first_ms < RECENT_MS {
-                let from = Predecessor::Prometheus;
-                Box::pin(self.ruler.inherit_timers(&mut self.finished, from, first_ms)).await;
+                Box::pin(self.inherit_timers(first_ms)).await;
             }
             return Ok(first_ms + definition.start_delay_ms());
         };
@@ -65,6 +63,23 @@ impl Runner<'_> {
         restored.time_ms = Some(finished_ms);
         self.finished = restored;
         Ok(finished_ms)
+    }
+
+    /// While an outage blocks the takeover, alerts go on from what can be read of their state.
+    pub(super) async fn restore_readable(&self, state: &mut Evaluated, time_ms: i64) {
+        let definition = &self.finished.definition;
+        let Definition { group, interval_ms, siblings, .. } = &**definition;
+        for (at, rule) in group.rules.iter().enumerate().filter(|it| it.1.alerting.is_some()) {
+            let source =
+                TenantSource::new(self.ruler, definition, Patience::WithoutBucket).one_by_one();
+            let Some(saved_ms) = source.last_saved_ms(rule, time_ms).await else { continue };
+            let Ok(saved) = self.saved(&source, rule, saved_ms).await else { continue };
+            let outcome = &mut state.outcomes[at];
+            source.evaluate_rule(outcome, at, time_ms).await;
+            let takeover =
+                Takeover::new(group, rule, siblings, *interval_ms, &source.environment, &source);
+            takeover.resume(&mut outcome.state, &saved, time_ms).await;
+        }
     }
 
     /// Evaluates the finished time again without writing: that gives the series and the
@@ -103,6 +118,11 @@ impl Runner<'_> {
             let takeover =
                 Takeover::new(group, rule, siblings, *interval_ms, &earlier.environment, &earlier);
             takeover.resume(&mut outcome.state, &saved, time_ms).await;
+        }
+        if rule.alerting.is_none() {
+            let source = TenantSource::new(self.ruler, definition, Patience::WithoutBucket);
+            let typed = source.typed_results(rule, time_ms - group.query_offset_ms).await;
+            restored.outcomes[at].state.add_series(typed);
         }
         Ok(())
     }
@@ -152,6 +172,33 @@ impl Runner<'_> {
 }
 
 impl TenantSource<'_> {
+    /// The timestamp with which the group has last saved alerts of a rule, if that was recent.
+    async fn last_saved_ms(&self, rule: &Rule, time_ms: i64) -> Option<i64> {
+        let Definition { group, interval_ms, .. } = self.definition;
+        let mut options = self.own_options();
+        options.lookback = Duration::from_millis((RECENT_MS + interval_ms).unsigned_abs());
+        options.replica_labels.clear();
+        let query = format!("timestamp({ALERTS_FOR_STATE}{{alertname={}}})", quoted(&rule.name));
+        let (found, _) = self.ask(&query, time_ms - group.query_offset_ms, options).await.ok()?;
+        let all = found.samples.iter().map(|it| (it.value.float() * 1000.0).round() as i64);
+        // A Prometheus may write such series too, at times of its own.
+        let timing = self.ruler.timing(self.definition);
+        let is_own = |time_ms| timing.time_until(time_ms) == time_ms;
+        all.filter(|saved_ms| is_own(saved_ms + group.query_offset_ms)).max()
+    }
+
+    /// 0.7 let results inherit a type and a unit. Without a stale marker, its last ones would count
+    /// beside their successors.
+    async fn typed_results(&self, rule: &Rule, data_ms: i64) -> Vec<Labels> {
+        let mut options = self.own_options();
+        options.lookback = Duration::from_millis(1);
+        options.replica_labels.clear();
+        let name = quoted(&rule.name);
+        let query = format!("{{{name}, __type__!=''}} or {{{name}, __unit__!=''}}");
+        let found = self.ask(&query, data_ms, options).await.into_iter();
+        found.flat_map(|(answer, _)| answer.samples).map(|sample| sample.labels).collect()
+    }
+
     /// The first time that each recording rule had yet to record when the group finished `time_ms`.
     pub(super) async fn waiting_at(&self, time_ms: i64) -> Result<BTreeMap<String, i64>, Obstacle> {
         let mut options = self.own_options();

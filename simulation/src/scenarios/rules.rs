@@ -130,30 +130,53 @@ fn each_list_has_the_firing_alerts_while_their_group_moves() {
 }
 
 #[test]
-fn a_group_that_moves_in_an_outage_continues_the_timers_that_can_be_read() {
+fn a_group_that_moves_in_an_outage_continues_the_alerts_that_can_be_read() {
+    const GROUP: &str = "{name: g, interval: 5s, rules: [
+        {alert: Pending, expr: down, for: 1h}, {alert: Kept, expr: hot > 0, keep_firing_for: 1h}]}";
     simulate(|| {
         let mut nodes = started(cluster::<3>(&["--receive.replication-factor=1"]));
-        for pod in 0..30 {
-            send(&nodes[0], &[("__name__", "down"), ("pod", &pod.to_string())], 1.0);
-        }
-        nodes[0]
-            .add_group(TENANT, "{name: g, interval: 5s, rules: [{alert: A, expr: down, for: 1h}]}");
-        wait_values(&nodes[0], "count(ALERTS_FOR_STATE)", &["30"]);
+        let send_all = |node: &Node, metric: &str, value: f64| {
+            for pod in 0..30 {
+                send(node, &[("__name__", metric), ("pod", &pod.to_string())], value);
+            }
+        };
+        ["down", "hot"].into_iter().for_each(|metric| send_all(&nodes[0], metric, 1.0));
+        nodes[0].add_group(TENANT, GROUP);
+        wait_values(&nodes[0], "count(ALERTS_FOR_STATE)", &["60"]);
+        send_all(&nodes[0], "hot", 0.0);
+        wait_values(&nodes[0], "count(ALERTS_KEPT_SINCE)", &["30"]);
         let since = list(&nodes[0], "alerts").unwrap()["alerts"][0]["activeAt"].clone();
         let group = &list(&nodes[0], "rules").unwrap()["groups"][0];
         let at = nodes.iter().position(|node| group["evaluator"] == *node.name).unwrap();
-        pause(10_000);
         nodes[at].kill();
         pause(60_000);
         let partial = |route: &str| {
             let path = format!("/api/v1/{route}&partial_response=true");
             query::answer(nodes[(at + 1) % 3].get(&path)).unwrap()
         };
-        let readable = partial("query?query=down*on(pod)ALERTS_FOR_STATE").series().len();
+        let readable = partial("query?query=ALERTS_FOR_STATE").series().len();
         let alerts = partial("alerts?").data;
         let alerts = alerts["alerts"].as_array().unwrap();
         let continued = alerts.iter().filter(|alert| alert["activeAt"] == since).count();
-        assert!(readable > 0 && continued == readable, "{readable} timers, and {alerts:?}");
+        assert!(readable > 20 && continued == readable, "{continued} of {readable}: {alerts:?}");
+    });
+}
+
+#[test]
+fn the_typed_results_of_the_last_release_end_with_the_first_new_ones() {
+    const GROUP: &str =
+        "{name: g, interval: 1m, rules: [{record: r, expr: m}, {record: all, expr: count(r)}]}";
+    simulate(|| {
+        let [mut node] = started(cluster(&[]));
+        send(&node, &[("__name__", "m"), ("__type__", "gauge")], 1.0);
+        node.add_group(TENANT, GROUP);
+        let last_ms = wait_for("a result", || node.points("all"))[0].0;
+        send_at(&node, &[("__name__", "r"), ("__type__", "gauge")], last_ms, 1.0);
+        node.restart();
+        let next = wait_for("the next one", || {
+            node.points("all")?.get(1).cloned().ok_or_else(String::new)
+        });
+        assert_eq!(next, (last_ms + 60_000, "1".to_owned()));
     });
 }
 
