@@ -34,11 +34,13 @@ fn differ_in(parts: &[PackedSeries], name: &str) -> bool {
     values.next().is_some_and(|first| values.any(|value| value != first))
 }
 
-/// Whether some series may come from another server than the others.
+/// Whether some series may come from another server than the others. One that was sent with the
+/// tenant label counts as such if that label is dropped.
 pub(crate) fn have_several_servers(parts: &[PackedSeries], rules: &LabelRules) -> bool {
     let mut hidden = parts.iter().flat_map(PackedSeries::groups).map(|it| it.hidden_labels());
+    let tenant_label = rules.hides_tenant.then_some(&rules.tenant_label);
     hidden.next().is_some_and(|first| hidden.any(|labels| labels != first))
-        || rules.replica_labels.iter().any(|name| {
+        || rules.replica_labels.iter().chain(tenant_label).any(|name| {
             differ_in(parts, name)
                 || parts.iter().any(|part| part.pairs().values_of(name).next().is_some())
                     && parts.iter().any(|part| any_lacks(part, name))
