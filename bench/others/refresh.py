@@ -26,7 +26,6 @@ from .typical import (
     HOUR_MS,
     MONTH,
     ONE_SERVER,
-    STORED_ONCE,
     Installation,
     Span,
     rows,
@@ -187,11 +186,10 @@ def measure(span: Span, all_graphs: tuple[Graphs, ...], directory: Path, program
     for what, field in (("peak", "VmHWM"), ("resident", "VmRSS"), ("anonymous", "RssAnon")):
         rows(table, f"{what} memory, MiB", installations,
              [sum(server.memory_mib(field) for server in one.servers) for one in installations])
-    for one in (one for one in installations if one.name in ("granary", STORED_ONCE)):
+    for one in (one for one in installations if one.name == "granary"):
         for graphs in all_graphs:
             check(one, graphs)
-            if one.name != STORED_ONCE:
-                compare_misses(one, graphs, table)
+            compare_misses(one, graphs, table)
 
 
 def days(directory: Path, programs: Programs, table: Table) -> None:

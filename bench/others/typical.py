@@ -1,7 +1,7 @@
 """A typical installation: an HA pair writes to one node, and to three nodes in three zones.
 
 All installations run at once and take turns. Figures per sample count the samples of both servers,
-of which VictoriaMetrics keeps half, and so does granary where it stores the pair once.
+of which VictoriaMetrics keeps half.
 """
 
 import json
@@ -35,8 +35,6 @@ from .table import Table
 
 HOUR_MS = 60 * MINUTE_MS
 ONE_SERVER = "one server"
-STORED_ONCE = "stored once"
-ELECTION = {"accept_ha_samples": True, "ha_replica_label": "prometheus_replica"}
 BEFORE = "the other build"
 # In the sum, the buckets stand for any counters.
 SUM_OF_RATES = f"sum(rate({pair.HISTOGRAM}[{{}}]))"
@@ -134,9 +132,6 @@ def start(directory: Path, programs: Programs, span: Span, *flags: str) -> list[
         own = own_directory(VICTORIA, 3)
         servers = start_victoria_cluster(programs, own, 3, slots, dedup, relabel)
         found.append(Installation(VICTORIA, 3, own, servers))
-    limits = directory / "limits.yml"
-    limits.write_text(json.dumps({"write": {"default": ELECTION}}), encoding="utf-8")
-    found += (granary(STORED_ONCE, nodes, GRANARY, f"--receive.limits-config-file={limits}") for nodes in (1, 3))
     if programs.before:
         found += (granary(BEFORE, nodes, programs.before) for nodes in (1, 3))
     for server in servers_of(found):

@@ -19,21 +19,22 @@ use crate::lease::shares::Needs;
 use crate::load::Load;
 use crate::membership::Membership;
 use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
+use crate::pairs;
 use crate::raft::{LogOutline, Standing};
 use crate::service::RaftService;
+use crate::state::PairKey;
 use crate::state::{
     Answer, Backup, Change, ClusterState, Command, CustodyChange, CutoffChange, DeletionChange,
     ExpiryChange, Hashring, MemberState, Part, Remains, Restore, Times,
 };
 use crate::status::Status;
 use crate::tasks::{
-    asking, discovery, electing, incarnation, leading, placing, probing, reconciling, registration,
+    asking, discovery, incarnation, leading, placing, probing, reconciling, registration,
 };
 use crate::wire::RPC_BYTES_MAX;
 
 mod arrival;
 mod flags;
-mod pairs;
 
 /// A node's part in its cluster. Clones share it.
 ///
@@ -107,7 +108,13 @@ impl Cluster {
         tasks.push(tokio::spawn(leading::run(self.membership.clone())));
         tasks.push(tokio::spawn(reconciling::run(self.membership.clone())));
         tasks.push(tokio::spawn(placing::run(self.membership.clone())));
-        tasks.push(tokio::spawn(electing::run(self.membership.clone())));
+    }
+
+    /// The HA pairs among whose servers a live node of 0.7 still elects.
+    pub fn elected_pairs(&self) -> Vec<PairKey> {
+        let now_ms = self.membership.lease.cluster_time_ms().unwrap_or(0);
+        let sightings = self.membership.sightings.lock();
+        pairs::elected([&*sightings].into_iter(), now_ms).into_keys().collect()
     }
 
     /// The agreed state, as far as this node has applied it.

@@ -56,7 +56,6 @@ pub use health::{Cover, Health, Shortages};
 pub use lease::Lease;
 pub use load::Load;
 pub use options::{Channel, ClusterDeps, ClusterOptions, Dial, Keeping, Timings, WallClock};
-pub use pairs::{PairWrite, Servers, Sighting};
 pub use raft::{EntryId, LogOutline, Standing, Term};
 pub use recover::Survivor;
 pub use seed::Seed;

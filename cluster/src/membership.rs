@@ -20,7 +20,7 @@ use crate::lease::heartbeats::Progress;
 use crate::lease::shares::{Claims, Needs};
 use crate::load::{Load, Loads};
 use crate::options::{ClusterDeps, ClusterOptions, Keeping, WallClock};
-use crate::pairs::{PairReport, Watch};
+use crate::pairs::{PairReport, Sightings};
 use crate::peers::Peers;
 use crate::raft::{RaftDeps, RaftNode};
 use crate::recover;
@@ -70,10 +70,10 @@ pub struct Membership {
     pub own_load: Mutex<Option<Arc<Load>>>,
     /// What all nodes hold, while this one leads.
     pub heard_loads: Mutex<Loads>,
-    /// What the nodes have seen of HA pairs.
-    pub(crate) pairs: Arc<Mutex<Watch>>,
-    /// The last [`PairReport::fenced`] of each node, while this one leads.
-    pub heard_fences: Mutex<BTreeMap<NodeId, u64>>,
+    /// What the last heartbeat has said of HA pairs.
+    pub(crate) sightings: Mutex<Sightings>,
+    /// What each node has last reported of them, while this one leads.
+    pub(crate) heard_sightings: Mutex<BTreeMap<NodeId, Sightings>>,
     /// Callers that this node asks at the moment, because a call of theirs brought news.
     pub asked: Mutex<BTreeSet<NodeId>>,
     /// Whether the seeds belong to this node's cluster.
@@ -154,8 +154,8 @@ impl Membership {
             reports: Mutex::default(),
             own_load: Mutex::default(),
             heard_loads: Mutex::default(),
-            pairs: Arc::default(),
-            heard_fences: Mutex::default(),
+            sightings: Mutex::default(),
+            heard_sightings: Mutex::default(),
             asked: Mutex::default(),
         })
     }
@@ -354,6 +354,7 @@ impl Membership {
             self.notes.lock().led_at = Some(Instant::now());
         }
         self.files.lock().reported.clone_from(&heartbeat.files);
+        self.sightings.lock().clone_from(&heartbeat.pairs);
         let mut heartbeat = heartbeat.clone();
         if self.may_be_stray() || applied < heartbeat.applied || self.identity.question().is_some()
         {
@@ -364,8 +365,7 @@ impl Membership {
         let reply = self.lease.take(&heartbeat, Instant::now(), wall_ms);
         self.reports.lock().reported = heartbeat.faults;
         let faults = self.reports.lock().own(&self.lease);
-        let now_ms = self.lease.cluster_time_ms().unwrap_or(0);
-        let pairs = self.pairs.lock().exchange(&heartbeat.pairs, &self.raft.state(), now_ms);
+        let pairs = PairReport::answering(&heartbeat.pairs);
         HeartbeatReply { reached, files, claims: self.claims(), load, faults, pairs, ..reply }
     }
 

@@ -45,8 +45,7 @@ pub use expiry::{Confirmation, ExpiryChange, JobTrouble};
 pub use flags::{ENDPOINTS_MAX, Endpoint};
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
-pub use pairs::{PAIRS_MAX, Pair, PairKey, PairTerm, STANDBY_KEPT_MS};
-pub(crate) use pairs::{PairChange, StoredUntil};
+pub use pairs::{Pair, PairKey};
 pub(crate) use placements::{Assignment, ByRing, Placements, Target};
 pub use placements::{Placement, Remains};
 pub(crate) use restore::Part;
@@ -128,7 +127,8 @@ pub struct ClusterState {
     /// from version 9 on, nodes write to each other through the service `PeerWrites`; from
     /// version 10 on, they record runs and takeovers of the bucket; from version 11 on, they send
     /// each other short ids, elect the servers of HA pairs, and keep series by selector; from
-    /// version 12 on, they record the copies and the endpoints that their flags ask for.
+    /// version 12 on, they record the copies and the endpoints that their flags ask for, and elect
+    /// no more servers.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -173,7 +173,7 @@ pub struct ClusterState {
     /// See [`ClusterState::records_flags`].
     #[serde(default, skip_serializing_if = "flags::Flags::is_empty")]
     flags: flags::Flags,
-    /// See [`ClusterState::pairs`].
+    /// See [`ClusterState::elected_until_ms`].
     #[serde(default, skip_serializing_if = "pairs::Pairs::is_empty")]
     pairs: pairs::Pairs,
     /// See [`ClusterState::read_domains`]; by the name of the ring.

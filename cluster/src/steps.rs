@@ -91,6 +91,11 @@ impl Known<'_> {
         Some(Change::RaiseCopies { hashring: ring.name.clone(), time_ms: self.now_ms })
     }
 
+    /// Records the time up to which nodes of 0.7 may have elected the servers of HA pairs.
+    pub fn next_end_of_terms(&self) -> Option<Change> {
+        self.state.has_terms_to_end().then_some(Change::EndTerms { time_ms: self.now_ms })
+    }
+
     /// The next switch between counting nodes and counting zones. It waits for nodes that are down,
     /// so that a zone stays one failure until its last node is back or lost.
     pub fn next_switch(&self) -> Option<Change> {

@@ -7,14 +7,12 @@
 //! - `probing` checks this node's links to the others;
 //! - `leading` sends heartbeats with leases while this node leads;
 //! - `reconciling` chooses the voters while this node leads;
-//! - `placing` gives tenants their nodes while this node leads;
-//! - `electing` switches HA pairs to their standbys while this node leads.
+//! - `placing` gives tenants their nodes while this node leads.
 //!
 //! `proposing` is no task: it brings a command to the leader.
 
 pub mod asking;
 pub mod discovery;
-pub mod electing;
 pub mod incarnation;
 pub mod leading;
 pub mod placing;

@@ -104,7 +104,7 @@ pub struct Heartbeat {
     /// What is wrong with the members, as they have reported it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub faults: BTreeMap<NodeId, Faults>,
-    /// What the members have seen of HA pairs.
+    /// The HA pairs among whose servers nodes of 0.7 elect.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub pairs: Sightings,
 }
@@ -151,7 +151,7 @@ pub struct HeartbeatReply {
     /// What is wrong with it. Missing from releases up to 0.4.
     #[serde(default, skip_serializing_if = "Faults::is_empty")]
     pub faults: Faults,
-    /// What it has seen of HA pairs.
+    /// Its part in those elections.
     #[serde(default, skip_serializing_if = "PairReport::is_empty")]
     pub pairs: PairReport,
 }

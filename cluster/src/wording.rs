@@ -29,6 +29,7 @@ pub(crate) fn step(state: &ClusterState, change: &Change) -> String {
                 "hashring {hashring} keeps more copies, because all its nodes ask for them"
             );
         }
+        Change::EndTerms { .. } => return "the elections of HA pairs have ended".to_owned(),
         _ => return OTHER.to_owned(),
     };
     match command {

@@ -518,40 +518,6 @@ groups:
             ({{ $labels.reason }}). The label {{ $labels.label }} has the most new values.
           runbook_url: https://example.org/granary/runbooks#granarymetriclimited
 
-      # Each node reports all pairs. A difference counts for ten minutes after the last failed check,
-      # so one that has lasted a few minutes, as in a rollout, does not fire.
-      - alert: GranaryPairNotTwins
-        expr: max by (namespace, job, tenant) (granary_tenant_pair_differing_servers) > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: >-
-            The servers of an HA pair of tenant {{ $labels.tenant }} send different series, so both
-            are stored. Run `granary pairs` for their names.
-          runbook_url: https://example.org/granary/runbooks#granarypairnottwins
-
-      - alert: GranaryPairSwitchesOften
-        expr: max by (namespace, job, tenant) (granary_tenant_pair_recent_switches) >= 5
-        labels: {severity: warning}
-        annotations:
-          summary: >-
-            An HA pair of tenant {{ $labels.tenant }} has switched servers at least {{ $value }} times
-            in the last hour. Run `granary pairs` for its name.
-          runbook_url: https://example.org/granary/runbooks#granarypairswitchesoften
-
-      - alert: GranaryPairStoredTwice
-        expr: |
-          sum by (namespace, job, tenant, reason) (
-            rate(granary_tenant_refusals_total{kind="doubled", reason!="not_twins"}[5m])
-          ) > 0
-        for: 15m
-        labels: {severity: warning}
-        annotations:
-          summary: >-
-            Both servers of HA pairs of tenant {{ $labels.tenant }} are stored because of a limit
-            ({{ $labels.reason }}). No sample is lost, but the tenant has more series.
-          runbook_url: https://example.org/granary/runbooks#granarypairstoredtwice
-
       - alert: GranaryFilesDiffer
         expr: max by (namespace, job, file) (granary_files_differ) > 0
         for: 15m

@@ -1194,36 +1194,3 @@ tests:
               ALERTS{alertname="GranaryMetricLimited",alertstate="firing",severity="warning",
               tenant="a",metric="m",label="id",reason="limit_exploding_metrics"}
             value: 1
-
-  - name: HA pairs of tenant a have lasting trouble, and those of b a rollout
-    interval: 1m
-    input_series:
-      - {series: 'granary_ready{instance="0"}', values: '1x60'}
-      - {series: 'granary_tenant_pair_differing_servers{instance="0",tenant="a"}', values: '1x60'}
-      - {series: 'granary_tenant_pair_differing_servers{instance="1",tenant="a"}', values: '1x60'}
-      - {series: 'granary_tenant_pair_differing_servers{tenant="b"}', values: '0x5 1x12 0x41'}
-      - {series: 'granary_tenant_pair_recent_switches{instance="0",tenant="a"}', values: '4x15 5x44'}
-      - {series: 'granary_tenant_pair_recent_switches{instance="0",tenant="b"}', values: '4x60'}
-      - {series: 'granary_tenant_pair_recent_switches{instance="1",tenant="b"}', values: '4x60'}
-      - series: granary_tenant_refusals_total{tenant="a",kind="doubled",reason="standby_full"}
-        values: 0+600x60
-      - series: granary_tenant_refusals_total{tenant="a",kind="doubled",reason="not_twins"}
-        values: 0+6x60
-      - series: granary_tenant_refusals_total{tenant="b",kind="doubled",reason="standby_full"}
-        values: 0x3 9+9x4 45x52
-    promql_expr_test:
-      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m}
-      - {expr: 'count_over_time(ALERTS{alertstate="firing",tenant="b"}[1h])', eval_time: 59m}
-      - expr: ALERTS{alertstate="firing"}
-        eval_time: 30m
-        exp_samples:
-          - labels: ALERTS{alertname="GranaryPairNotTwins",alertstate="firing",severity="warning",tenant="a"}
-            value: 1
-          - labels: >-
-              ALERTS{alertname="GranaryPairSwitchesOften",alertstate="firing",severity="warning",
-              tenant="a"}
-            value: 1
-          - labels: >-
-              ALERTS{alertname="GranaryPairStoredTwice",alertstate="firing",severity="warning",
-              tenant="a",reason="standby_full"}
-            value: 1

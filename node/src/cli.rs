@@ -24,7 +24,6 @@ mod login;
 mod memory;
 mod node;
 mod notation;
-mod pairs;
 mod partial;
 mod pre_stop;
 mod preview;
@@ -146,7 +145,6 @@ fn text_of(name: &str, arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<St
         "logout" => login::logout(arguments),
         "whoami" => login::whoami(arguments),
         "series" => series::text_of(arguments, now_ms()),
-        "pairs" => pairs::text_of(arguments),
         "queries" => queries::text_of(arguments),
         "cluster" => match chosen(arguments) {
             ("restore", arguments) => restore::text_of(arguments),

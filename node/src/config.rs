@@ -18,6 +18,7 @@ mod node;
 mod query;
 mod receive;
 mod reference;
+pub(crate) mod removed;
 mod rule_objects;
 mod rules;
 mod suggest;

@@ -25,7 +25,6 @@ use tenants::LimitsOf;
 mod activity;
 mod labeled;
 mod labels;
-pub(crate) mod pairs;
 pub(crate) mod placement;
 mod process;
 mod queries;
@@ -139,16 +138,6 @@ metrics! {
         "granary_tenant_rejected_samples",
         "Samples that can never be accepted, by tenant"
     );
-    tenant_standby_samples: Family<TenantLabels, Counter> = plain(
-        "granary_tenant_standby_samples",
-        "Samples of the standbys of HA pairs that were acknowledged from memory, by tenant"
-    );
-    tenant_pairs: Family<TenantLabels, Gauge> =
-        plain("granary_tenant_pairs", "HA pairs with an elected server, by tenant");
-    tenant_pair_differing: Family<TenantLabels, Gauge> =
-        plain("granary_tenant_pair_differing_servers", "Standbys that are no twins, by tenant");
-    tenant_pair_switches: Family<TenantLabels, Gauge> =
-        plain("granary_tenant_pair_recent_switches", "Most switches of an HA pair in the last hour");
     tenant_dropped_samples: Family<TenantLabels, Counter> = plain(
         "granary_tenant_relabel_dropped_samples",
         "Samples that relabel rules dropped, by tenant"
@@ -462,7 +451,6 @@ impl Metrics {
             family.remove(&labels);
         }
         self.tenant_dropped_samples.remove(&labels);
-        self.tenant_standby_samples.remove(&labels);
         self.tracker.forget(tenant);
         self.forget_refusals(tenant);
         self.forget_evaluations(tenant);

@@ -29,8 +29,8 @@ pub use evaluation::{Querier, QuerierError, QueryOptions, QueryParts, RunningQue
 pub(crate) use evaluation::{ResultCache, distributed, late, past, rule_queries};
 pub use facade::{Answer, Fanout};
 pub use fetch::completeness;
+pub(crate) use lookups::label_sets;
 pub use lookups::{SeriesExemplars, cardinality, export, names, selectors_of};
-pub(crate) use lookups::{label_sets, twins};
 pub use sources::{local, peers, server, stored};
 pub use storage::Budget;
 

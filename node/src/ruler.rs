@@ -54,7 +54,6 @@ mod runner;
 mod schedule;
 mod source;
 pub(crate) mod status;
-mod switches;
 mod takeover;
 mod waits;
 

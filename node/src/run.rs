@@ -192,9 +192,6 @@ impl Node {
     pub async fn stop(self, grace: Duration) {
         self.readiness.stop();
         self.cluster.report_readiness(false);
-        if let Some(ingester) = &self.ingester {
-            ingester.finish_standbys().await;
-        }
         self.ruler.stop().await;
         let edges = futures::future::join_all(self.servers.iter().map(|s| s.stop(true)));
         let thanos = futures::future::join_all(self.thanos.map(ThanosServer::stop));
@@ -203,7 +200,6 @@ impl Node {
             tracing::warn!("requests were still in flight after --http-grace-period");
         }
         self.readiness.close();
-        self.cluster.pass_on_sightings().await;
         let parts = &self.querier.parts;
         let saved = reading::save_reads(&parts.metrics, &parts.blocking);
         // A disk that hangs must not keep the node from stopping.
@@ -355,7 +351,6 @@ impl Start {
         show_budget("queries", edges.admission.shared.clone());
         if let Some(ingester) = &ingester {
             show_budget("writes", ingester.budget.clone());
-            show_budget("standbys", ingester.router.standbys().budget().clone());
             show_budget("peer_writes", peer_parts.budget.clone());
         }
         let querier = Arc::new(self.querier(&edges, edges.admission.clone()));

@@ -45,7 +45,7 @@ pub enum Profile {
     Zones,
     /// HA pairs with churn and failed scrapes, and a sender that is cut off.
     Senders,
-    /// HA pairs that are stored once, while their servers and the nodes fail.
+    /// HA pairs under series limits, while their servers and the nodes fail.
     Pairs,
 }
 

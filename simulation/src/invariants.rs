@@ -49,14 +49,9 @@
 //! | I47 | changing servers changes no rate | `senders::judge` |
 //! | I48 | recording rules wait for a sender's backlog, and alerts do not | `senders::judge` |
 //! | I49 | each sample counts once, with its own value | `operator::judging` |
-//! | I50 | of acknowledged samples, only a standby's are missing | `pairs::judge` |
-//! | I51 | a switch misses no scrape and no stale marker | `pairs::judge` |
-//! | I52 | the values of two servers never interleave | `pairs::judge` |
-//! | I53 | shards that pose as a pair lose nothing | `pairs::judge` |
-//! | I54 | twins are stored once | `pairs::judge` |
-//! | I55 | queries show no switch, and no change of the setting | `pairs::judge` |
-//! | I56 | rules wait for a switch | `pairs::judge` |
-//! | I57 | a pair keeps its terms until its tenant is deleted | `operator::electing` |
+//! | I50 | each acknowledged sample of each server is stored | `pairs::judge` |
+//! | I55 | queries show no fault of one server | `pairs::judge` |
+//! | I56 | neither do rules | `pairs::judge` |
 //! | I58 | a cached graph equals a fresh one | `refreshing` |
 //!
 //! I20, determinism, is checked over whole runs.

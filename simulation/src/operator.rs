@@ -18,7 +18,6 @@ pub(crate) mod client;
 mod correcting;
 mod deleting;
 mod disks;
-mod electing;
 mod expiring;
 mod graphing;
 mod importing;
@@ -163,10 +162,6 @@ impl Run {
         self.import()?;
         self.write_some()?;
         self.take_snapshots()?;
-        // After the snapshots, so that a rollback has to find the terms in the bucket.
-        if seed % 5 == 3 {
-            self.elect_servers()?;
-        }
         let mut last = "";
         for number in 0..STEPS as u64 {
             // Early in every fourth run, so that the steps of all families meet its cutoffs.
@@ -180,7 +175,6 @@ impl Run {
             self.note(format!("| {name}"));
             *counts.entry(name).or_default() += 1;
             step(self)?;
-            self.check_terms()?;
             self.check_complete()?;
             self.check_graphs()?;
         }

@@ -1,4 +1,4 @@
-//! Runs of pairs: a tenant stores its HA pairs once, while their servers and the nodes fail.
+//! Runs of pairs: a tenant's limits fit one server of each HA pair, while servers and nodes fail.
 //!
 //! Times count from the run's start.
 
@@ -30,7 +30,6 @@ use crate::world::store::Store;
 mod faults;
 mod history;
 mod judge;
-mod probes;
 mod reading;
 mod script;
 mod servers;
@@ -43,29 +42,12 @@ const WARM_MS: i64 = 50_000;
 /// After a fault, all servers scrape each target twice before the next one.
 const CALM_MS: i64 = 40_000;
 
-/// What a seed decides about the cluster and its faults.
-#[derive(Clone, Copy, Debug)]
-struct Knobs {
-    nodes: usize,
-    /// Whether it has only faults after which twins are still stored once.
-    is_calm: bool,
-    shortage: Option<Shortage>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Shortage {
-    /// `--receive.standby-bytes-max` holds a few requests.
-    Memory,
-    /// `ha_max_clusters` admits one of two pairs.
-    Pairs,
-}
-
 struct Run {
     fleet: Fleet,
     random: Random,
     trace: SharedTrace,
-    knobs: Knobs,
-    limits: Arc<Limits>,
+    nodes: usize,
+    script: Script,
     /// The servers of the pairs. Each of them sends for all pairs.
     twins: Vec<Rc<Server>>,
     history: Rc<RefCell<History>>,
@@ -79,12 +61,12 @@ pub fn run(seed: u64) -> Ending {
     let outcome = run.execute();
     let history = run.history.borrow();
     let seconds = run.fleet.elapsed_ms() / 1000;
-    let mut summary = format!("seed {seed}: {seconds} s of pairs, {:?}\n{history}", run.knobs);
+    let Run { nodes, script, .. } = run;
+    let mut summary = format!("seed {seed}: {seconds} s of pairs, {nodes} nodes, {script:?}\n");
+    summary.extend(history.faults.iter().map(|fault| format!("{fault}\n")));
     for (_, (fault, ..)) in FAULTS {
         let _ = writeln!(summary, "fault {fault:?}: {}", run.counts.get(&fault).unwrap_or(&0));
     }
-    let _ = writeln!(summary, "sometimes a standby takes over: {}", history.switches());
-    let _ = writeln!(summary, "sometimes a query waits for a switch: {}", history.probes.len());
     let _ = write!(summary, "trace hash: {:016x}", run.trace.hash());
     Ending { outcome, summary, events: run.trace.last_events() }
 }
@@ -98,33 +80,19 @@ fn tenant() -> TenantName {
     TenantName::new(TENANT).expect("a valid name")
 }
 
-impl Knobs {
-    fn draw(random: &mut Random) -> Knobs {
-        let shortage =
-            random.weighted([(10, None), (1, Some(Shortage::Memory)), (1, Some(Shortage::Pairs))]);
-        let is_calm = shortage.is_none() && random.percent(25);
-        Knobs { nodes: random.pick([1, 3]), is_calm, shortage }
-    }
-
-    fn limits(self, is_on: bool) -> String {
-        let pairs_max = if self.shortage == Some(Shortage::Pairs) { 1 } else { 100 };
-        let own = serde_json::json!({"accept_ha_samples": is_on, "ha_max_clusters": pairs_max});
-        serde_json::json!({"write": {"tenants": {TENANT: own}}}).to_string()
-    }
-}
-
 impl Run {
     fn new(seed: u64) -> Run {
         let mut random = Random::new(seed);
-        let knobs = Knobs::draw(&mut random);
+        let nodes = random.pick([1, 3]);
+        let script = Script::draw(&mut random);
         let tick = Duration::from_millis(40);
         let network = NetworkKnobs { tick, latency_min: Duration::ZERO, latency_max: tick };
         Run {
             fleet: Fleet::new(random.bits(), network),
             random,
             trace: SharedTrace::default(),
-            knobs,
-            limits: Arc::new(Limits::fixed(&knobs.limits(true)).expect("valid limits")),
+            nodes,
+            script,
             twins: Vec::new(),
             history: Rc::default(),
             counts: BTreeMap::new(),
@@ -136,8 +104,8 @@ impl Run {
         self.start_servers();
         self.fleet.pass(WARM_MS)?;
         // A second of three nodes costs five times as much as a second of one.
-        for number in 0..if self.knobs.nodes == 1 { 5 } else { 2 } {
-            self.do_harm(number)?;
+        for _ in 0..if self.nodes == 1 { 5 } else { 2 } {
+            self.do_harm()?;
             self.fleet.wait_until_ready()?;
             self.fleet.pass(CALM_MS + self.random.between(0, script::SCRAPE_MS))?;
         }
@@ -151,31 +119,29 @@ impl Run {
         let reader = reading::read(host, until_ms, found.clone(), self.trace.clone());
         self.fleet.sim.client("reader", reader);
         let stored = self.fleet.wait_for("the results cannot be read", |_| found.take())?;
-        let history = self.history.borrow();
-        judge::all(&history, &stored)?;
-        if history.switches() == 0 {
-            return Err(SimulationError::Idle("no standby has taken over".to_owned()));
-        }
-        Ok(())
+        Ok(judge::all(&self.history.borrow(), &stored)?)
     }
 
     fn start_nodes(&mut self) -> Result<()> {
         let store = Arc::new(Store::new(self.random.bits(), self.trace.clone()));
-        let names = Vec::from_iter((0..self.knobs.nodes).map(|number| format!("node-{number}")));
+        let names = Vec::from_iter((0..self.nodes).map(|number| format!("node-{number}")));
         let seeds = Vec::from_iter(names.iter().map(|name| format!("{name}:{GRPC_PORT}")));
         let machine = Machine { cores: 1, disk: Duration::ZERO, cold_disk: Duration::ZERO };
+        let copies = self.nodes.min(2);
+        let own = serde_json::json!({
+            "accept_ha_samples": true,
+            "head_series_limit": copies * self.script.series_max(),
+        });
+        let limits = serde_json::json!({"write": {"tenants": {TENANT: own}}}).to_string();
+        let limits = Arc::new(Limits::fixed(&limits).expect("valid limits"));
         for name in &names {
             let mut config = base_config(name, &seeds, names.len());
-            config.receive.replication_factor = if names.len() == 1 { 1 } else { 2 };
+            config.receive.replication_factor = copies as _;
             config.head.partitions = 1;
             config.tsdb.wal_segment_bytes = 128 << 10;
-            let limits = self.limits.clone();
             let seed = self.random.bits();
-            let mut host =
-                Host::new(config, limits, store.clone(), machine, seed, self.trace.clone());
-            if self.knobs.shortage == Some(Shortage::Memory) {
-                host.environment.push(("GRANARY_RECEIVE_STANDBY_BYTES_MAX".into(), "4KiB".into()));
-            }
+            let host =
+                Host::new(config, limits.clone(), store.clone(), machine, seed, self.trace.clone());
             let replaced = host.rule_files.replace(&tenant(), "rules.yml", &reading::rules());
             replaced.map_err(SimulationError::Stuck)?;
             self.fleet.add(Arc::new(host));
@@ -184,11 +150,8 @@ impl Run {
     }
 
     fn start_servers(&mut self) {
-        let script = Script::draw(&mut self.random, self.knobs.shortage == Some(Shortage::Pairs));
-        let mut history = self.history.borrow_mut();
-        history.began_ms = self.fleet.elapsed_ms();
-        history.unsettled_ms = self.knobs.shortage.map(|_| 0);
-        history.notes.push(format!("{script:?}"));
+        let script = self.script;
+        self.history.borrow_mut().began_ms = self.fleet.elapsed_ms();
         let all = script.scrapers(&mut self.random).into_iter();
         let all = Vec::from_iter(all.map(|it| Rc::new(Server::new(it, &mut self.random))));
         self.twins = all[..script.twins].to_vec();

@@ -83,7 +83,6 @@ pub use exemplars::{ENCODING_EXEMPLARS, exemplars_in};
 pub use memory::{CUT_PERCENT, MemoryUse};
 pub use metadata::MetadataAppended;
 pub use metric_limits::{LimitedMetric, MetricLimit, MetricLimits, MetricRefusal};
-pub use newest::LastSample;
 pub use options::{
     FRAME_LABEL_BYTES_MAX, HeadOptions, PARTITIONS_MAX, ReplayProgress, ReplayThreads,
     SEGMENT_BYTES_MIN, SERIES_CLOSED_CHUNKS_MAX,

@@ -3,7 +3,7 @@
 import collections
 from collections.abc import Sequence
 
-from observations import STEP_SECONDS, TWINS, Notification, Oracles
+from observations import ORACLES, STEP_SECONDS, Notification
 from report import Report
 from values import Key, key_of, results_of
 
@@ -11,8 +11,6 @@ from values import Key, key_of, results_of
 SKEW_SECONDS = 90
 # After an outage the backlog has to arrive, and `for` timers have to run again.
 RECOVERY_SECONDS = 180
-NOT_TWINS = "GranaryPairNotTwins"
-FREQUENT_SWITCHES = "GranaryPairSwitchesOften"
 
 # The times at which each alert was in some state.
 Times = dict[Key, set[int]]
@@ -42,8 +40,8 @@ def is_throughout(times: set[int], moment: float, seconds: float) -> bool:
     return count_near(times, moment, seconds) >= 2 * seconds / STEP_SECONDS
 
 
-def check(report: Report, oracles: Oracles, start: float, end: float) -> None:
-    for tenant, servers in oracles.items():
+def check(report: Report, start: float, end: float) -> None:
+    for tenant, servers in ORACLES.items():
         sent = [it for it in report.seen.notifications if it.labels.get("tenant_id") == tenant]
         each = [times_of(report, server, "firing") for server in servers]
         firing = {key: each[0][key] & each[-1][key] for key in each[0]}
@@ -109,10 +107,6 @@ def has_cause(report: Report, key: Key, start: float) -> bool:
             return report.is_interrupted(dict(key).get("tenant", ""), start, RECOVERY_SECONDS)
         case "GranaryAnswersIncomplete":
             return not all(report.is_planned(start - ago) for ago in (0, SKEW_SECONDS))
-        case name if name == NOT_TWINS:
-            return ("tenant", "shards") in key
-        case name if name == FREQUENT_SWITCHES:
-            return dict(key).get("tenant") in TWINS
         case _:
             return False
 

@@ -4,9 +4,8 @@ import datetime
 import re
 
 import alerts
-import elections
 import values
-from observations import HA_TENANTS, ORACLES, TWIN_ORACLES, Observations
+from observations import HA_TENANTS, ORACLES, Observations
 from report import Report
 
 # For each tenant. A light run has at least twice as many.
@@ -21,17 +20,6 @@ COUNTS_PER_MINUTE_MIN = {
     "moments of firing": 0.3,
 }
 PAIR_COUNTS_PER_MINUTE_MIN = {"series counts": 20, "joins": 5}
-TWIN_COUNTS_PER_MINUTE_MIN = {
-    "graph points": 50,
-    "elected samples": 400,
-    "record points": 1,
-    "series counts": 20,
-    "ended series": 10,
-    "notifications": 0.3,
-    "moments of firing": 0.3,
-    "requests": 5,
-}
-HISTOGRAMS_PER_MINUTE_MIN = {"elected native histograms": 1.5}
 OFF_SHARE_MAX = {"graph points": 0.02, "other record points": 0.05}
 
 
@@ -47,12 +35,9 @@ def judge(seen: Observations) -> Report:
     if "end" not in starts:
         report.fail("compared too little", last, "the run did not reach its end")
         return report
-    oracles = TWIN_ORACLES if seen.plan else ORACLES
-    alerts.check(report, oracles, starts["quiet"], starts["audit"])
-    if seen.plan:
-        elections.check(report, seen.plan, starts["quiet"], starts["audit"])
+    alerts.check(report, starts["quiet"], starts["audit"])
     check_histories(report, last)
-    for tenant in oracles:
+    for tenant in ORACLES:
         check_counts(report, tenant, (starts["audit"] - starts["quiet"]) / 60, last)
     return report
 
@@ -80,13 +65,9 @@ def check_histories(report: Report, end: float) -> None:
 
 
 def check_counts(report: Report, tenant: str, minutes: float, end: float) -> None:
-    rates = TWIN_COUNTS_PER_MINUTE_MIN if report.seen.plan else COUNTS_PER_MINUTE_MIN
+    rates = COUNTS_PER_MINUTE_MIN
     if tenant in HA_TENANTS:
         rates = rates | PAIR_COUNTS_PER_MINUTE_MIN
-        if tenant == "once":
-            del rates["samples points"]
-    elif tenant.startswith("twins"):
-        rates = rates | HISTOGRAMS_PER_MINUTE_MIN
     for name, rate in rates.items():
         if (count := report.counts[name, tenant]) < rate * minutes:
             text = f"{tenant}: {count} {name}, fewer than {rate * minutes:.0f}"

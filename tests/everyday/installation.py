@@ -3,7 +3,6 @@
 import os
 import pathlib
 import time
-from collections.abc import Sequence
 from typing import Any
 
 import hosts
@@ -19,8 +18,8 @@ GRANARY = "./granary"
 PROGRAMS = ["ip", "minio", "nginx", "prometheus3", "prometheus-alertmanager", "vmagent"]
 SERVERS = ["prom0", "prom1", "mirror", "monitor"]
 # The tenants that evaluate the files of --rules, because their oracles do.
-KUBERNETES_TENANTS = ["pair", "once", "single"]
-ELECTION = {
+KUBERNETES_TENANTS = ["pair", "accepted", "single"]
+ACCEPT_HA_SAMPLES = {
     "accept_ha_samples": True,
     "ha_cluster_label": "prometheus",
     "ha_replica_label": REPLICA_LABEL,
@@ -92,9 +91,6 @@ def nginx_config(nodes: list[str]) -> str:
 
 
 class Installation:
-    oracles = ORACLES
-    prometheus_flags: Sequence[str] = ()
-
     def __init__(self, other_groups: list[Config], is_light: bool) -> None:
         self.shop_groups = read_groups(HERE / "rules.yml")
         self.other_groups = other_groups
@@ -132,7 +128,7 @@ class Installation:
         # More than ten times what the pair sends.
         rate = 600 if self.is_light else 10_000
         default = {"head_series_limit": series_max, "ingestion_rate": rate}
-        return {"default": default, "tenants": {"once": ELECTION}}
+        return {"default": default, "tenants": {"accepted": ACCEPT_HA_SAMPLES}}
 
     def announce_pods(self) -> None:
         names = {f"/{pod}": f"app-{pod}" for pod in shop.pods(self.shop.deployed(time.time()))}
@@ -183,26 +179,20 @@ class Installation:
             *launch.member_flags((address(f"{node}-grpc") for node in self.nodes), "secret"),
             "--objstore.config-file=bucket.yml",
             "--receive.limits-config-file=limits.yml",
-            *(f"--rule-file={tenant}=shop-rules.yml" for tenant in self.oracles),
+            *(f"--rule-file={tenant}=shop-rules.yml" for tenant in ORACLES),
             f"--eval-interval={EVALUATION_SECONDS}s",
             f"--alertmanagers.url=http://{address('alertmanager')}",
-            *self.own_flags(),
-            *flags,
-        )
-        return self.run(name, *words)
-
-    def own_flags(self) -> list[str]:
-        return [
             *(f"--rule-file={tenant}=other-rules.yml" for tenant in KUBERNETES_TENANTS),
             # These shorten days to minutes. All other timings are the defaults.
             "--tsdb.min-block-duration=2m",
-            # An election looks up the last five minutes in the head.
             "--tsdb.window-grace=5m",
             "--tsdb.retention=10m",
             "--receive.accept-age=10m",
             "--debug.compact-range=10m",
             "--delete-delay=6m",
-        ]
+            *flags,
+        )
+        return self.run(name, *words)
 
     def start_senders(self) -> None:
         jobs = shop_jobs()
@@ -260,11 +250,10 @@ class Installation:
             f"--storage.tsdb.path={name}",
             f"--web.listen-address={address(name)}",
             "--web.enable-remote-write-receiver",
-            *self.prometheus_flags,
         ).wait_ready()
         self.shop.last_scraper_start = time.time()
 
-    def start_vmagent(self, name: str, tenant: str, *flags: str) -> None:
+    def start_vmagent(self, name: str, tenant: str) -> None:
         config = {"global": {"scrape_interval": "15s"}, "scrape_configs": shop_jobs()}
         self.run(
             name,
@@ -277,6 +266,5 @@ class Installation:
             f"-remoteWrite.headers=THANOS-TENANT: {tenant}^^Sender: {name}",
             f"-remoteWrite.url=http://{address('mirror')}/api/v1/write",
             f"-remoteWrite.headers=Sender: {name}",
-            *flags,
             probe="/health",
         ).wait_ready()

@@ -11,18 +11,13 @@ FOLDER = "observations"
 # Each tenant with the Prometheus servers that have its samples. vmagent also writes to `mirror`.
 ORACLES = {
     "pair": ["prom0", "prom1"],
-    "once": ["prom0", "prom1"],
+    "accepted": ["prom0", "prom1"],
     "single": ["prom0"],
     "agent": ["mirror"],
     "steady": ["monitor"],
 }
-# These two get the same pair. `once` elects one server.
-HA_TENANTS = ("pair", "once")
-# With --failovers: the tenants that store a pair once, with its servers. `twins2` gets remote
-# write 2.0. The shards only pose as a pair.
-TWINS = {"twins1": ["prom0", "prom1"], "twins2": ["prom0", "prom1"], "agents": ["agent0", "agent1"]}
-PAIRS = TWINS | {"shards": ["shard0", "shard1"]}
-TWIN_ORACLES = {tenant: ["monitor"] for tenant in TWINS}
+# These two get the same pair. `accepted` has `accept_ha_samples`.
+HA_TENANTS = ("pair", "accepted")
 REPLICA_LABEL = "prometheus_replica"
 SCRAPE_SECONDS = 15
 STEP_SECONDS = 15
@@ -30,7 +25,6 @@ EVALUATION_SECONDS = 30
 
 # A response of the query API.
 Body = dict[str, Any]
-Oracles = dict[str, list[str]]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -51,34 +45,6 @@ class Outage:
 
 
 @dataclasses.dataclass(frozen=True)
-class Plan:
-    """Only a run with --failovers has one."""
-
-    faults: int
-
-
-@dataclasses.dataclass(frozen=True)
-class Failover:
-    """The elected server of a tenant was silenced at `start`."""
-
-    tenant: str
-    start: float
-    server: str
-    # The server that was elected in the end.
-    successor: str
-    # When a query first returned a later sample.
-    visible: float | None
-
-
-@dataclasses.dataclass(frozen=True)
-class Restart:
-    """A rolling restart of the nodes."""
-
-    start: float
-    end: float
-
-
-@dataclasses.dataclass(frozen=True)
 class Comparison:
     # `present`, `absence`, `graph`, `refresh`, `samples`, `record` or `other record`.
     kind: str
@@ -91,11 +57,7 @@ class Comparison:
 
 @dataclasses.dataclass(frozen=True)
 class History:
-    """A query over the whole run: a Prometheus' `alerts`, or the `throttled` writes.
-
-    With --failovers, also the raw `samples` of a server or tenant, the same `merged` by
-    deduplication, and a tenant's `presence`, which is the graph of all its series.
-    """
+    """A query over the whole run: a Prometheus' `alerts`, or the `throttled` writes."""
 
     kind: str
     server: str
@@ -128,16 +90,9 @@ class Observations:
     breakdowns: Sequence[Breakdown] = ()
     # Pairs of a node and a line of its log.
     logs: Sequence[tuple[str, str]] = ()
-    plan: Plan | None = None
-    failovers: Sequence[Failover] = ()
-    restarts: Sequence[Restart] = ()
-    # The lines of nginx's access log.
-    requests: Sequence[str] = ()
 
 
-Observation = (
-    Phase | Outage | Plan | Failover | Restart | Comparison | History | Notification | Breakdown
-)
+Observation = Phase | Outage | Comparison | History | Notification | Breakdown
 LOCK = threading.Lock()
 
 
@@ -155,7 +110,6 @@ def read[T](out: pathlib.Path, kind: type[T]) -> Iterator[T]:
 
 def load(out: pathlib.Path) -> Observations:
     logs = sorted(out.glob("n[0-9].log"))
-    access = out / "access.log"
     return Observations(
         phases=list(read(out, Phase)),
         outages=list(read(out, Outage)),
@@ -164,8 +118,4 @@ def load(out: pathlib.Path) -> Observations:
         notifications=list(read(out, Notification)),
         breakdowns=list(read(out, Breakdown)),
         logs=[(log.stem, line) for log in logs for line in log.read_text().splitlines()],
-        plan=next(read(out, Plan), None),
-        failovers=list(read(out, Failover)),
-        restarts=list(read(out, Restart)),
-        requests=access.read_text().splitlines() if access.exists() else [],
     )

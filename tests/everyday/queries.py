@@ -4,22 +4,19 @@ import itertools
 import json
 import time
 import urllib.parse
-from collections.abc import Sequence
 
 from client import Client
 
 import shop
-from installation import KUBERNETES_TENANTS, Config, Installation, recording_rules
+from installation import KUBERNETES_TENANTS, SERVERS, Config, Installation, recording_rules
 from observations import (
     EVALUATION_SECONDS,
     HA_TENANTS,
     ORACLES,
-    PAIRS,
     STEP_SECONDS,
     Body,
     Comparison,
     History,
-    Oracles,
     save,
 )
 from processes import address
@@ -37,13 +34,10 @@ PRESENT = [
 ]
 THROTTLED = 'granary_tenant_refusals_total{reason="ingestion_rate"} > 0'
 
-# A tenant and an expression.
-Query = tuple[str, str]
-
 
 def get(source: str, path: str, **form: object) -> Body:
     """The source is a tenant or a Prometheus."""
-    tenant = {"tenant": source} if source in ORACLES | PAIRS else {}
+    tenant = {"tenant": source} if source in ORACLES else {}
     url = f"/api/v1/{path}?{urllib.parse.urlencode({**form, **tenant})}"
     response = Client(seconds_max=120).request(address("nginx" if tenant else source), url)
     if response.status == 200:
@@ -51,16 +45,12 @@ def get(source: str, path: str, **form: object) -> Body:
     return {"error": f"{response.status} {response.text}"}
 
 
-def servers_of(oracles: Oracles) -> list[str]:
-    return sorted({server for servers in oracles.values() for server in servers})
-
-
-def compare_graph(oracles: Oracles, query: str, start: float) -> None:
+def compare_graph(query: str, start: float) -> None:
     now = time.time()
     start -= start % STEP_SECONDS
     form = {"query": query, "start": start, "end": now - SETTLED_SECONDS, "step": STEP_SECONDS}
-    expected = {server: get(server, "query_range", **form) for server in servers_of(oracles)}
-    for tenant, servers in oracles.items():
+    expected = {server: get(server, "query_range", **form) for server in SERVERS}
+    for tenant, servers in ORACLES.items():
         response = get(tenant, "query_range", **form)
         save(Comparison("graph", tenant, now, query, response, [expected[it] for it in servers]))
 
@@ -79,12 +69,10 @@ def query_now(kind: str, tenant: str, query: str) -> None:
 
 
 class Dashboard:
-    def __init__(self, oracles: Oracles, panels: Sequence[str], present: Sequence[Query]) -> None:
+    def __init__(self) -> None:
         self.start = time.time()
-        self.oracles = oracles
-        self.panels = enumerate(itertools.cycle(panels))
-        self.tenants = itertools.cycle(oracles)
-        self.present = present
+        self.panels = enumerate(itertools.cycle(shop.DASHBOARD))
+        self.tenants = itertools.cycle(ORACLES)
 
     def refresh(self) -> None:
         """Mostly a graph of the last minutes, and sometimes one that needs the bucket."""
@@ -92,9 +80,9 @@ class Dashboard:
             return
         number, query = next(self.panels)
         start = time.time() - 240 if number % 7 else self.start
-        compare_graph(self.oracles, query, start)
+        compare_graph(query, start)
         compare_refresh(next(self.tenants), query, self.start)
-        for tenant, query in self.present:
+        for tenant, query in PRESENT:
             query_now("present", tenant, query)
 
 
@@ -130,19 +118,19 @@ def comparable_rules(groups: list[Config]) -> list[Config]:
     ]
 
 
-def audit_results(installation: Installation, panels: Sequence[str], start: float) -> range:
+def audit_results(installation: Installation, start: float) -> range:
     """Compares alerts, graphs and records. Returns the times of the records."""
     now = int(time.time())
     for server, (kind, query) in itertools.product(
-        servers_of(installation.oracles), [("alerts", ALERTS), ("throttled", THROTTLED)]
+        SERVERS, [("alerts", ALERTS), ("throttled", THROTTLED)]
     ):
         form = {"query": query, "start": int(start), "end": now, "step": STEP_SECONDS}
         save(History(kind, server, get(server, "query_range", **form)))
-    for query in panels:
-        compare_graph(installation.oracles, query, start)
+    for query in shop.DASHBOARD:
+        compare_graph(query, start)
     # A rule cannot wait for series that it has never seen.
     recorded = range(int(start) + RECORDED_SECONDS, now - RECORDED_SECONDS)
-    for tenant, servers in installation.oracles.items():
+    for tenant, servers in ORACLES.items():
         for rule in comparable_rules(installation.shop_groups):
             compare_record("record", tenant, servers, rule, recorded)
     return recorded
@@ -150,10 +138,9 @@ def audit_results(installation: Installation, panels: Sequence[str], start: floa
 
 def audit(installation: Installation, start: float) -> None:
     written = range(int(start), int(time.time()) - SETTLED_SECONDS)
-    recorded = audit_results(installation, shop.DASHBOARD, start)
+    recorded = audit_results(installation, start)
     for tenant, servers in ORACLES.items():
-        # With --failovers, the samples of elected servers are compared term by term.
-        for server in servers if tenant != "once" else ():
+        for server in servers:
             compare_samples(tenant, server, installation.results, written)
     for rule in comparable_rules(installation.other_groups):
         for tenant in KUBERNETES_TENANTS:

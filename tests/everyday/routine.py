@@ -15,7 +15,7 @@ import hosts
 import queries
 import shop
 from installation import GRANARY, SERVERS, Installation
-from observations import ORACLES, Outage, Phase, save
+from observations import Outage, Phase, save
 from processes import WAIT_SECONDS_MAX, address, surviving, write
 
 CUT_SECONDS = 180
@@ -138,7 +138,7 @@ def watching(dashboard: queries.Dashboard, pause: float) -> Generator[None]:
 def play(installation: Installation, is_short: bool) -> None:
     begin("start")
     installation.start()
-    dashboard = queries.Dashboard(ORACLES, shop.DASHBOARD, queries.PRESENT)
+    dashboard = queries.Dashboard()
     with watching(dashboard, 3.7 if installation.is_light else 1):
         for step in STEPS:
             seconds = step.short_seconds if is_short else step.seconds

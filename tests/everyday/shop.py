@@ -40,9 +40,6 @@ DASHBOARD = [
     "sum by (phase) (kube_pod_status_phase)",
     "rate(container_cpu_usage_seconds_total[2m]) * on (pod) group_left (node) kube_pod_info",
 ]
-# Twins are compared with a third server, so no result may depend much on single scrapes.
-SENSITIVE = ("(pod)", "avg_over_time(", "app_workers", "up{")
-TWIN_DASHBOARD = [query for query in DASHBOARD if not any(it in query for it in SENSITIVE)]
 
 
 def pods(now: float) -> range:

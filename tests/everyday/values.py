@@ -4,7 +4,7 @@ import math
 from collections.abc import Sequence
 
 import shop
-from observations import EVALUATION_SECONDS, HA_TENANTS, STEP_SECONDS, TWINS, Body, Comparison
+from observations import EVALUATION_SECONDS, HA_TENANTS, STEP_SECONDS, Body, Comparison
 from report import Report
 
 ADDED_LABELS = {"tenant_id", "prometheus", "prometheus_replica"}
@@ -14,7 +14,6 @@ BACKLOG_SECONDS = 90
 PAIR_TOLERANCE = 0.05
 # A rule, also one of Prometheus, may run before it can know that a pod has come or gone.
 TURNOVER_TOLERANCE = 1.2 / shop.PODS
-SWITCHING = "an HA pair is changing its elected server"
 WRONG = {"graph": "wrong graph", "samples": "wrong sample", "record": "wrong recorded value"}
 
 Key = tuple[tuple[str, str], ...]
@@ -59,7 +58,7 @@ def is_near(value: float | None, around: Sequence[float | None], tolerance: floa
 def tolerance_of(comparison: Comparison) -> float:
     if comparison.kind.endswith("record") and "shop_" not in comparison.query:
         return TURNOVER_TOLERANCE
-    return PAIR_TOLERANCE if len(comparison.expected) > 1 or comparison.tenant in TWINS else 0
+    return PAIR_TOLERANCE if len(comparison.expected) > 1 else 0
 
 
 def check(report: Report, comparison: Comparison) -> None:
@@ -69,7 +68,7 @@ def check(report: Report, comparison: Comparison) -> None:
         check_refresh(report, comparison)
         return
     # A lone server that restarts misses stale markers, and then shows too many series itself.
-    if comparison.query in shop.COUNTS and comparison.tenant in (*HA_TENANTS, "steady", *TWINS):
+    if comparison.query in shop.COUNTS and comparison.tenant in (*HA_TENANTS, "steady"):
         check_count(report, comparison)
     if comparison.kind == "absence" and not results_of(comparison.response):
         report.fail("absence not reported in time", comparison.time, comparison.tenant)
@@ -92,9 +91,6 @@ def check_status(report: Report, comparison: Comparison) -> bool:
     if is_join and error.startswith("422"):
         if tenant in HA_TENANTS or all("data" in it for it in comparison.expected):
             report.fail("failed join", comparison.time, text)
-    elif tenant in ("once", *TWINS) and error.startswith("503") and SWITCHING in error:
-        # A query that a switch begins under cannot wait for it. `elections` limits their number.
-        report.counts["errors of a switch", tenant] += 1
     elif report.is_planned(comparison.time):
         report.fail("failed query" if error else "needless warning", comparison.time, text)
     return False
@@ -141,9 +137,7 @@ def check_points(report: Report, comparison: Comparison) -> None:
     for key in set(ours).union(*theirs):
         own = ours.get(key, {})
         oracles = [series.get(key, {}) for series in theirs]
-        times = sorted(set(own).union(*oracles))
-        # A server with other scrape times may see a series begin or end one step apart.
-        for at in times[1:-1] if tenant in TWINS else times:
+        for at in sorted(set(own).union(*oracles)):
             report.counts[f"{kind} points", tenant] += 1
             if kind == "record" and report.phase_at(at / 1000) == "cut senders":
                 report.counts["record points of the cut", tenant] += 1

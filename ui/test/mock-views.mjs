@@ -94,38 +94,7 @@ function usage(now) {
   tenants[700].refusals = [refusal('retried', 'ingestion_rate', 5000, 'too fast: send it again')];
   tenants[900].series = 185_000;
   tenants[3].refusals = [refusal('dropped', 'too_large', 1_800_000, 'the request is too large')];
-  tenants[5].refusals = [refusal('doubled', 'not_twins', 1000, 'the standby is stored too')];
   return tenants;
-}
-
-function pairs(params, now) {
-  const pair = (name, state, more) => ({
-    name,
-    state,
-    elected: 'prometheus-0',
-    last_request_ms: now - 1000,
-    successor: null,
-    standbys: [{ name: 'prometheus-1', last_request_ms: now - 3000 }],
-    switches: 0,
-    last_switch_ms: null,
-    problems: [],
-    ...more,
-  });
-  const row = (at, more) => ({ tenant: NAMES[at], pairs: [], doubled: [], saving: null, ...more });
-  const saving = { series: 2100, series_saved: 1000, limits: null, obstacle: null };
-  const troubled = [
-    pair('eu', 'switching', { successor: MARKUP, switches: 7, last_switch_ms: now - 600_000 }),
-    pair(MARKUP, 'stored_twice', { elected: MARKUP, problems: [`${MARKUP} is no twin`] }),
-  ];
-  const rows = [
-    row(4, { pairs: Array.from({ length: 100 }, (_, at) => pair(`site-${at}`, 'stored_once')) }),
-    row(5, { pairs: troubled, doubled: usage(now)[5].refusals }),
-  ];
-  if (params.get('savings') === 'true') {
-    rows.push(row(6, { saving: { ...saving, limits: `write:\n  tenants: ${MARKUP}\n` } }));
-    rows.push(row(7, { saving: { ...saving, obstacle: 'the servers are shards' } }));
-  }
-  return rows.filter(({ tenant }) => tenant === (params.get('tenant') ?? tenant));
 }
 
 function cardinality(limit) {
@@ -236,9 +205,6 @@ export function viewRoutes() {
     '/api/v1/granary/usage': (params) => {
       const only = params.get('tenant');
       return [200, { ...coverage, tenants: tenants.filter((row) => !only || row.tenant === only) }];
-    },
-    '/api/v1/granary/pairs': (params) => {
-      return [200, { ...coverage, savings_error: null, tenants: pairs(params, now) }];
     },
     '/api/v1/granary/blocks': (params) => [200, { ...coverage, ...blocks(params, now) }],
     '/api/v1/status/active_queries': () => [200, { ...coverage, total: 300, data: queries }],

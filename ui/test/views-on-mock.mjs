@@ -225,44 +225,6 @@ const cases = {
     await page.locator('.notice.error').waitFor({ state: 'detached' });
     assert.equal(lastAsked(mock, 'tsdb').get('tenant'), 'b');
   },
-
-  async 'pairs show the worst first, and a doubled pair is no refusal'(page, { base }) {
-    const pairs = () => page.locator('.pairs[aria-busy=false]').innerText();
-    await open(page, `${base}/tenants`);
-    assert.equal((await tiles(page))['Tenants with refusals'], '2 of 2,000');
-    const all = await pairs();
-    assert.match(all, /stored twice[^]*is no twin[^]*switching[^]*10 min ago\s+7 in all[^]*site-0/);
-    assert.match(all, /And 82 more pairs[^]*Both servers stored for team-0005: not_twins/);
-    assert.ok((await shown(page)).includes(`to ${MARKUP}`));
-    await look(page, 'large-pairs');
-    await page.getByLabel('Find tenants').fill('team-0005');
-    assert.doesNotMatch(await pairs(), /site-0/);
-    assert.doesNotMatch(await shown(page), /doubled/);
-    await checkAccess(page, 'pairs');
-    await open(page, `${base}/tenants?tenant=team-0004`);
-    assert.match(await pairs(), /site-99\s+team-0004\s+stored once\s+prometheus-0\s+sent 1 s ago/);
-  },
-
-  async 'only a click estimates savings, and a failure says why'(page, mock) {
-    const route = '/api/v1/granary/pairs';
-    const good = mock.routes[route];
-    await open(page, `${mock.base}/tenants`);
-    await page.locator('.pairs[aria-busy=false]').waitFor();
-    assert.ok(mock.asked.every(({ params }) => !params.has('savings')));
-    await page.getByRole('button', { name: 'Estimate' }).click();
-    await page.locator('.saving').first().waitFor();
-    const [fitting, shards] = await page.locator('.saving').allInnerTexts();
-    assert.match(fitting, /^team-0006 would save about 1,000 of its 2,100 series \(48%\)/);
-    assert.ok(fitting.includes(`write:\n  tenants: ${MARKUP}`), fitting);
-    assert.match(shards, /Do not switch it on yet: the servers are shards/);
-    mock.routes[route] = () => [503, { error: MARKUP }];
-    await page.getByRole('button', { name: 'Estimate' }).click();
-    await page.getByText(`No estimate: ${MARKUP}`).waitFor();
-    await open(page, `${mock.base}/tenants`);
-    await page.getByText(`The pairs are unknown: ${MARKUP}`).waitFor();
-    assert.equal((await tenantNames(page))[0], 'team-1500');
-    mock.routes[route] = good;
-  },
 };
 
 await runOnMock('/metrics/granary', viewRoutes(), cases);

@@ -55,11 +55,6 @@ const RULER = {
   },
 };
 
-const PAIRS = {
-  specs: [{ name: 'granary-1' }, { name: 'granary-2' }, { name: 'granary-3' }],
-  limits: 'write: {tenants: {team-a: {accept_ha_samples: true}}}',
-};
-
 function series(metric, count) {
   return Array.from({ length: count }, (_, at) => ({ __name__: metric, job: 'web', pod: `${at}` }));
 }
@@ -242,36 +237,6 @@ async function alerts({ base }, operator, user) {
   console.log('ok: an endpoint that is down');
 }
 
-/** The standby of `team-a` takes over, and `team-b` stores its pair twice. */
-async function pairs([first, second, third], operator, user) {
-  const send = async (node, tenant, external) => {
-    const labelSets = series('up', 10).map((labels) => ({ ...labels, ...external }));
-    assert.equal(await write(node, tenant, labelSets), 204);
-  };
-  for (const server of ['k8s-0', 'k8s-1']) {
-    await send(first, 'team-a', { cluster: MARKUP, __replica__: server });
-    await send(first, 'team-b', { prometheus: 'ns/k8s', prometheus_replica: server });
-  }
-  await until('the standby has taken over', async () => {
-    await send(second, 'team-a', { cluster: MARKUP, __replica__: 'k8s-1' });
-    return (await ask(third, 'api/v1/granary/pairs')).tenants[0].pairs[0].elected === 'k8s-1';
-  });
-  const estimate = async (page) => {
-    await open(page, `${third.base}/tenants`);
-    await page.locator('.pairs[aria-busy=false]').getByRole('button', { name: 'Estimate' }).click();
-    await page.getByText(/would save about|No other pair/).waitFor();
-    return shown(page);
-  };
-  const own = await estimate(user);
-  assert.ok(own.includes(MARKUP) && !own.includes('team-b'), own);
-  assert.match(own, /stored once\s+k8s-1\s+sent \d+ s ago\s+k8s-0\s[^]*ago\s+1 in all/);
-  const all = await estimate(operator);
-  assert.match(all, /team-b would save about 10 of its 20 series \(50%\)/);
-  assert.match(all, /ha_cluster_label: "prometheus"\s+ha_replica_label: "prometheus_replica"/);
-  await look(operator, 'pairs');
-  console.log('ok: a pair after a switch, and what another tenant would save');
-}
-
 function withLogin(nodes, username, steps) {
   const options = { colorScheme: 'light', httpCredentials: { username, password: PASSWORD } };
   const bases = nodes.map((node) => node.base);
@@ -290,10 +255,5 @@ await withNodes(process.argv[2], CLUSTER, (nodes) =>
 await withNodes(process.argv[2], RULER, (nodes) =>
   withLogin(nodes, 'ops', (operator) =>
     withLogin(nodes, 'team-a', (user) => alerts(nodes[0], operator, user)),
-  ),
-);
-await withNodes(process.argv[2], PAIRS, (nodes) =>
-  withLogin(nodes, 'ops', (operator) =>
-    withLogin(nodes, 'team-a', (user) => pairs(nodes, operator, user)),
   ),
 );

@@ -63,8 +63,10 @@ pub enum Change {
     Custody(CustodyChange),
     /// Ends or prolongs the wait of expired blocks.
     Expiry(ExpiryChange),
-    /// Changes the terms of an HA pair.
+    /// Changes the terms of an HA pair. Only 0.6 and 0.7 write it.
     Pair(PairKey, PairChange),
+    /// Ends all open terms, at this cluster time.
+    EndTerms { time_ms: i64 },
     /// Changes a tenant's retention by selector.
     Cutoffs(String, CutoffChange),
     /// Gives a hashring the copies that its nodes ask for, if that is due.
@@ -100,7 +102,9 @@ impl Change {
             Change::Place { .. } | Change::ReportRemains { .. } => PLACEMENT_VERSION,
             Change::Expiry(_) => EXPIRY_VERSION,
             Change::Pair(..) => PAIRS_VERSION,
-            Change::RaiseCopies { .. } | Change::ReportEndpoints { .. } => FLAGS_VERSION,
+            Change::RaiseCopies { .. }
+            | Change::ReportEndpoints { .. }
+            | Change::EndTerms { .. } => FLAGS_VERSION,
             Change::Command(command) => command.version(),
         }
     }
@@ -112,6 +116,7 @@ impl Change {
             | Change::SwitchDomain { .. }
             | Change::Custody(_)
             | Change::RaiseCopies { .. }
+            | Change::EndTerms { .. }
             | Change::Pair(..) => 0,
             Change::ReportEndpoints { endpoints, .. } => endpoints.len() * TENANT_BYTES,
             Change::Restore { part, .. } => part.bytes(),
@@ -137,6 +142,7 @@ impl fmt::Display for Change {
             Change::NextGeneration { .. }
             | Change::SwitchDomain { .. }
             | Change::Custody(_)
+            | Change::EndTerms { .. }
             | Change::RaiseCopies { .. } => {
                 write!(f, "{self:?}")
             }
@@ -191,6 +197,10 @@ impl ClusterState {
                 Answer::Done
             }
             Change::Pair(key, change) => self.change_pair(key, change),
+            Change::EndTerms { time_ms } => {
+                self.end_terms(*time_ms);
+                Answer::Done
+            }
             Change::RaiseCopies { hashring, time_ms } => self
                 .raise_copies(index, hashring, *time_ms)
                 .map_or_else(Answer::Refused, |()| Answer::Done),

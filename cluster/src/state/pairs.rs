@@ -1,18 +1,20 @@
-//! Which server of each HA pair is elected for which sample times. See ADR 0062.
+//! The terms for which 0.6 and 0.7 have elected the servers of HA pairs. Their Raft logs, snapshots
+//! and backups have them, and queries need to know when they ended. See ADR 0062.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::flags::FLAGS_VERSION;
 use super::{Answer, ClusterState};
 
 pub(super) const PAIRS_VERSION: u32 = 11;
-/// Most HA pairs of a cluster. Each heartbeat describes all of them.
-pub const PAIRS_MAX: usize = 1_000;
+/// Most HA pairs of a cluster.
+const PAIRS_MAX: usize = 1_000;
 /// Most terms that a pair remembers.
 const TERMS_MAX: usize = 8;
-/// Nodes keep a standby's samples until the elected server is this far past them.
-pub const STANDBY_KEPT_MS: i64 = 60_000;
+/// A term begins this long before the newest sample of the last one.
+const STANDBY_KEPT_MS: i64 = 60_000;
 
 /// A tenant, and the value of its `ha_cluster_label`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,24 +23,13 @@ pub struct PairKey(String);
 
 impl PairKey {
     /// The name of a tenant has no slash.
-    pub fn new(tenant: &str, name: &str) -> PairKey {
-        PairKey(format!("{tenant}/{name}"))
-    }
-
-    /// The tenant.
     pub fn tenant(&self) -> &str {
         self.0.split_once('/').unwrap_or_default().0
-    }
-
-    /// The value of the label.
-    pub fn name(&self) -> &str {
-        self.0.split_once('/').unwrap_or_default().1
     }
 }
 
 /// The sample times for which one server is elected. They end where the next term begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PairTerm {
     /// The value of the server's replica label.
     pub server: String,
@@ -58,6 +49,9 @@ pub struct Pair {
     earlier: Vec<PairTerm>,
     switches: u64,
     closing: Option<Closing>,
+    /// When the last node that could elect was updated, in cluster time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ended_ms: Option<i64>,
 }
 
 /// The first half of a switch.
@@ -68,36 +62,6 @@ struct Closing {
 }
 
 impl Pair {
-    /// The last term.
-    pub fn current(&self) -> &PairTerm {
-        &self.current
-    }
-
-    /// The terms that it remembers, the oldest first.
-    pub fn terms(&self) -> impl DoubleEndedIterator<Item = &PairTerm> {
-        self.earlier.iter().chain([&self.current])
-    }
-
-    /// How often another server has taken over.
-    pub fn switches(&self) -> u64 {
-        self.switches
-    }
-
-    /// The cluster times of the last switches, the latest first.
-    pub fn switch_times_ms(&self) -> impl Iterator<Item = i64> {
-        self.terms().rev().take(self.switches as usize).map(|term| term.began_ms)
-    }
-
-    /// The server that is taking over. Meanwhile, the last term is closed.
-    pub fn successor(&self) -> Option<&str> {
-        self.closing.as_ref().map(|closing| closing.successor.as_str())
-    }
-
-    /// The [revision](ClusterState::pairs_revision) that has closed the last term.
-    pub(crate) fn closed_at(&self) -> Option<u64> {
-        self.closing.as_ref().map(|closing| closing.revision)
-    }
-
     fn open(&mut self, stored: Option<StoredUntil>, time_ms: i64) {
         let Some(Closing { successor, .. }) = self.closing.take() else { return };
         let mut next = PairTerm { server: successor, began_ms: time_ms, ..PairTerm::default() };
@@ -184,30 +148,29 @@ impl Pairs {
 }
 
 impl ClusterState {
-    /// Whether all nodes can elect the server of an HA pair.
-    pub fn elects_servers(&self) -> bool {
-        self.version >= PAIRS_VERSION
+    /// For each tenant whose samples without a replica label may come from several servers, the
+    /// time up to which they may.
+    pub fn elected_until_ms(&self) -> BTreeMap<&str, i64> {
+        let mut all = BTreeMap::new();
+        for (key, pair) in &self.pairs.all {
+            let until_ms = all.entry(key.tenant()).or_insert(i64::MIN);
+            *until_ms = pair.ended_ms.unwrap_or(i64::MAX).max(*until_ms);
+        }
+        all
     }
 
-    /// All HA pairs that have an elected server, by tenant and name.
-    pub fn pairs(&self) -> &BTreeMap<PairKey, Pair> {
-        &self.pairs.all
+    /// Whether some terms are open although no node can elect any more.
+    pub(crate) fn has_terms_to_end(&self) -> bool {
+        self.version >= FLAGS_VERSION && self.pairs.all.values().any(|it| it.ended_ms.is_none())
     }
 
-    /// Those of one tenant.
-    pub fn pairs_of(&self, tenant: &str) -> impl Iterator<Item = (&PairKey, &Pair)> {
-        let later = self.pairs.all.range(PairKey::new(tenant, "")..);
-        later.take_while(move |(key, _)| key.tenant() == tenant)
+    pub(super) fn end_terms(&mut self, time_ms: i64) {
+        self.pairs.all.values_mut().for_each(|pair| _ = pair.ended_ms.get_or_insert(time_ms));
     }
 
-    /// Whether a tenant that may have `pairs_max` pairs can get another one.
-    pub fn has_room_for_pair(&self, tenant: &str, pairs_max: usize) -> bool {
-        self.pairs.all.len() < PAIRS_MAX && self.pairs_of(tenant).count() < pairs_max
-    }
-
-    /// Counts the terms that were closed.
-    pub(crate) fn pairs_revision(&self) -> u64 {
-        self.pairs.revision
+    fn has_room_for_pair(&self, tenant: &str, pairs_max: usize) -> bool {
+        let own = self.pairs.all.keys().filter(|key| key.tenant() == tenant);
+        self.pairs.all.len() < PAIRS_MAX && own.count() < pairs_max
     }
 
     pub(super) fn change_pair(&mut self, key: &PairKey, change: &PairChange) -> Answer {
@@ -217,7 +180,8 @@ impl ClusterState {
         match (change, all.get_mut(key)) {
             (PairChange::Begin { term, .. }, None) if has_room => {
                 let current = term.clone();
-                let pair = Pair { current, earlier: Vec::new(), switches: 0, closing: None };
+                let earlier = Vec::new();
+                let pair = Pair { current, earlier, switches: 0, closing: None, ended_ms: None };
                 all.insert(key.clone(), pair);
             }
             (PairChange::Begin { .. }, None) => {
@@ -248,14 +212,14 @@ impl ClusterState {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
-    fn key(tenant: &str, name: &str) -> PairKey {
-        PairKey::new(tenant, name)
+    pub fn key(tenant: &str, name: &str) -> PairKey {
+        PairKey(format!("{tenant}/{name}"))
     }
 
-    fn begin(state: &mut ClusterState, key: &PairKey, server: &str) -> Answer {
+    pub fn begin(state: &mut ClusterState, key: &PairKey, server: &str) -> Answer {
         let term = PairTerm { server: server.to_owned(), ..PairTerm::default() };
         state.change_pair(key, &PairChange::Begin { term, pairs_max: 2 })
     }
@@ -263,7 +227,7 @@ mod tests {
     /// Applies both entries twice.
     fn switch(state: &mut ClusterState, successor: &str, newest_ms: Option<i64>) {
         let key = key("a", "eu");
-        let switches = state.pairs()[&key].switches;
+        let switches = state.pairs.all[&key].switches;
         let stored = newest_ms.map(|ms| StoredUntil { newest_ms: ms, overlap_until_ms: ms + 1 });
         let close = PairChange::Close { switches, successor: successor.to_owned() };
         let open = PairChange::Open { switches, stored, time_ms: 900_000 + switches as i64 };
@@ -273,7 +237,8 @@ mod tests {
     }
 
     fn terms(state: &ClusterState) -> Vec<(&str, i64, Option<i64>)> {
-        let terms = state.pairs()[&key("a", "eu")].terms();
+        let pair = &state.pairs.all[&key("a", "eu")];
+        let terms = pair.earlier.iter().chain([&pair.current]);
         terms.map(|term| (term.server.as_str(), term.from_ms, term.overlap_until_ms)).collect()
     }
 
@@ -291,7 +256,19 @@ mod tests {
             assert_eq!(begin(&mut state, &key(tenant, name), server) == Answer::Done, is_done);
         }
         assert_eq!(terms(&state), [("0", 0, None)]);
-        assert_eq!(Vec::from_iter(state.pairs_of("a").map(|it| it.0.name())), ["eu", "ns/us"]);
+    }
+
+    #[test]
+    fn terms_end_once_when_all_nodes_are_updated_and_a_backup_keeps_that_time() {
+        let mut state = ClusterState { version: PAIRS_VERSION, ..ClusterState::default() };
+        begin(&mut state, &key("a", "eu"), "0");
+        assert!(!state.has_terms_to_end());
+        state.version = FLAGS_VERSION;
+        assert!(state.has_terms_to_end() && state.elected_until_ms()["a"] == i64::MAX);
+        [5, 9].into_iter().for_each(|time_ms| state.end_terms(time_ms));
+        let mut restored = ClusterState { version: FLAGS_VERSION, ..ClusterState::default() };
+        state.backup().pairs.iter().for_each(|(key, pair)| restored.pairs.restore(key, pair));
+        assert!(!restored.has_terms_to_end() && restored.elected_until_ms()["a"] == 5);
     }
 
     #[test]

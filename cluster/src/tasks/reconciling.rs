@@ -221,6 +221,7 @@ impl View<'_> {
         let may_raise = self.state.version == 0 || !is_followed;
         let step = known.next_version(self.silent_max).filter(|_| may_raise);
         let step = step.map(Change::from).or_else(|| known.next_raise());
+        let step = step.or_else(|| known.next_end_of_terms());
         step.or_else(|| known.next().map(Change::from)).or_else(|| known.next_switch())
     }
 

@@ -16,6 +16,7 @@ use crate::blocks::listings::Listings;
 use crate::config::value::size_text;
 use crate::readiness::Readiness;
 use crate::tenants::hashrings_file::HashringsFile;
+use crate::tenants::pair_settings::why_elected;
 use crate::write::outcome::SUSPENDED;
 
 /// Time between two checks.
@@ -271,6 +272,11 @@ impl State {
             let text = "one node votes alone; it gets company in a moment, and until then the \
                         cluster may not lose it";
             return Some(text.to_owned());
+        }
+        if !self.has_been_ready
+            && let Some(pair) = cluster.elected_pairs().first()
+        {
+            return Some(why_elected(pair.tenant()));
         }
         // A running node stays ready, so that a bucket can be added by a rolling restart.
         if !self.has_been_ready

@@ -1,7 +1,8 @@
 //! Replication's worker that decides which series count against `head_series_limit`.
 //!
 //! A series counts on its owners. On any other node it counts only while no owner has it, so
-//! neither fallback copies nor the copies that a move leaves behind use up the limit.
+//! neither fallback copies nor the copies that a move leaves behind use up the limit. Of an HA
+//! pair, only the largest server counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,8 +17,10 @@ use super::Services;
 use super::periodic::{Passed, Periodic};
 use crate::env::run_blocking;
 use crate::error::NodeError;
+use crate::tenants::pair_settings::PairSettings;
 use crate::write::Ingester;
 use crate::write::ownership::{OwnedQuota, Ownership};
+use crate::write::pair_counts::PairCounts;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// The pause between two walks over a tenant grows by [`CHECK_EVERY`] for so many series.
@@ -35,6 +38,7 @@ pub(super) struct RecountingActor {
 /// The last walk over a tenant's series.
 pub(super) struct Walk {
     ownership: Ownership,
+    pairs: Option<PairSettings>,
     tombstones: Option<Arc<Tombstones>>,
     series: u64,
     /// Whether some series count that this node does not own, or are deleted and do not count.
@@ -47,12 +51,17 @@ impl Periodic for RecountingActor {
 
     async fn pass(&self, walks: &mut Self::State) -> Passed {
         let mut last_walks = std::mem::take(walks);
-        for (tenant, series) in self.services.head.tenant_series() {
+        let present = BTreeMap::from_iter(self.services.head.tenant_series());
+        self.owned.retain_pair_counts(|tenant| present.contains_key(tenant));
+        for (tenant, series) in present {
             let Some(ownership) = self.owned.ownership(&tenant) else { continue };
+            let pairs = self.owned.pairs(&tenant);
             let last = last_walks.remove(&tenant).filter(|last| last.ownership.is_same(&ownership));
             let tombstones = self.tombstones(&tenant);
             let may_change = match last {
-                Some(last) if !last.is_due(series) && last.has(tombstones.as_ref()) => {
+                Some(last)
+                    if !last.is_due(series) && last.has(tombstones.as_ref(), pairs.as_ref()) =>
+                {
                     walks.insert(tenant, last);
                     continue;
                 }
@@ -62,7 +71,7 @@ impl Periodic for RecountingActor {
             };
             walks.insert(
                 tenant,
-                Walk { ownership, tombstones, series, may_change, at: Instant::now() },
+                Walk { ownership, pairs, tombstones, series, may_change, at: Instant::now() },
             );
         }
         Ok(CHECK_EVERY)
@@ -83,8 +92,9 @@ impl Recounted {
 }
 
 impl Walk {
-    fn has(&self, tombstones: Option<&Arc<Tombstones>>) -> bool {
+    fn has(&self, tombstones: Option<&Arc<Tombstones>>, pairs: Option<&PairSettings>) -> bool {
         self.tombstones.as_ref().map(Arc::as_ptr) == tombstones.map(Arc::as_ptr)
+            && self.pairs.as_ref() == pairs
     }
 
     fn is_due(&self, series: u64) -> bool {
@@ -127,11 +137,25 @@ impl RecountingActor {
         let head = self.services.head.clone();
         let tenant = tenant.clone();
         let ownership = ownership.clone();
+        let owned = self.owned.clone();
         run_blocking(&*self.services.threads, move || {
+            let pairs = owned.pairs(&tenant);
+            let mut counts = PairCounts::default();
+            if let Some(pairs) = &pairs {
+                head.recount_without(&tenant, tombstones.as_deref(), |_, labels, is_counted| {
+                    pairs.server_of(labels).inspect(|server| counts.add(*server));
+                    is_counted
+                });
+                owned.set_pair_counts(&tenant, counts.clone());
+            }
             let mut strays = Vec::new();
             let mut scratch = Vec::new();
             let has_deleted =
                 head.recount_without(&tenant, tombstones.as_deref(), |id, labels, is_counted| {
+                    let server = pairs.as_ref().and_then(|pairs| pairs.server_of(labels));
+                    if server.is_some_and(|server| !counts.is_counted(server)) {
+                        return false;
+                    }
                     let route = ownership.route_of(id, labels, &mut scratch);
                     if ownership.owns(route) {
                         return true;

@@ -9,13 +9,11 @@ use cluster::state::NodeSettings;
 use super::Services;
 use super::flush::FlushActor;
 use super::membership::{self, MembershipActor};
-use super::orphans::OrphansActor;
 use super::placement::PlacementActor;
 use super::recounting::RecountingActor;
 use super::routes::RoutesActor;
 use super::settings::SettingsActor;
 use super::shortages::ShortagesActor;
-use super::standbys::StandbysActor;
 use super::supervisor::{Policy, Supervisor};
 use crate::error::NodeError;
 use crate::peer::links::Links;
@@ -72,9 +70,6 @@ impl Replication {
             let quota = ingester.quota.clone();
             let worker = PlacementActor { services: services.clone(), quota, replica };
             supervisor.repeat("placement", worker).await?;
-            supervisor.repeat("standbys", StandbysActor(ingester.clone())).await?;
-            let worker = OrphansActor { services: services.clone(), ingester: ingester.clone() };
-            supervisor.repeat("orphans", worker).await?;
             let worker = RecountingActor { services: services.clone(), ingester, owned };
             supervisor.repeat("recounting", worker).await?;
         }

@@ -38,7 +38,7 @@ pub fn granary() -> Command {
         .arg_required_else_help(true)
         .disable_help_subcommand(true)
         .subcommands([node(), demo(), bench(), ring(), tenant(), bucket(), status(), cluster()])
-        .subcommands([super::series::command(), super::queries::command(), super::pairs::command()])
+        .subcommands([super::series::command(), super::queries::command()])
         .subcommands([super::rules::command(), super::import::command(), super::compare::command()])
         .subcommands([super::export::command(), super::query::command(), super::usage::command()])
         .subcommands([super::retention::command(), super::snapshot::command()])

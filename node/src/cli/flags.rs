@@ -5,7 +5,7 @@ use std::ffi::OsString;
 
 use super::CliError;
 use crate::config::table::{Kind, find};
-use crate::config::thanos;
+use crate::config::{removed, thanos};
 
 /// Takes `no-` before the name of a switch for the value `false`, as Thanos does.
 ///
@@ -73,6 +73,9 @@ fn is_switch(name: &str) -> bool {
 /// The message leaves out the flag's value, which may be a secret.
 fn unknown(name: &str) -> String {
     let start = format!("unexpected argument '--{name}'");
+    if let Some(advice) = removed::advice(|flag| flag == name) {
+        return format!("{start}: {advice}");
+    }
     match (thanos::advice(name), thanos::nearest_setting(name)) {
         (Some(advice), _) => format!("{start} (a flag of Thanos): {advice}"),
         (None, Some(setting)) => format!("{start}: did you mean '--{setting}'?"),

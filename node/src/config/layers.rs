@@ -10,7 +10,7 @@ use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Vis
 use super::error::{ConfigError, Origin};
 use super::suggest::nearest;
 use super::table::{ENV_PREFIX, Setting, env_name, find, settings};
-use super::{thanos, yaml};
+use super::{removed, thanos, yaml};
 
 /// Largest configuration file, and largest bucket file, in bytes.
 pub const FILE_BYTES_MAX: usize = 1 << 20;
@@ -132,6 +132,11 @@ fn is_digit(byte: &u8) -> bool {
 }
 
 fn unknown_variable(name: &str) -> ConfigError {
+    if let Some(advice) = removed::advice(|flag| env_name(flag) == name) {
+        return ConfigError::Contradiction(format!(
+            "environment: unknown variable {name}: {advice}"
+        ));
+    }
     if let Some(advice) = thanos::advice_by(|flag| env_name(flag) == name) {
         return ConfigError::Contradiction(format!(
             "environment: unknown variable {name} (a flag of Thanos): {advice}"
@@ -181,6 +186,9 @@ fn not_settings(path: &Path, message: String) -> ConfigError {
 }
 
 fn unknown_key(path: &Path, key: &str) -> ConfigError {
+    if let Some(advice) = removed::advice(|flag| flag == key) {
+        return not_settings(path, format!("unknown key {key}: {advice}"));
+    }
     if let Some(advice) = thanos::advice(key) {
         return not_settings(path, format!("unknown key {key} (a flag of Thanos): {advice}"));
     }

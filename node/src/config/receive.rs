@@ -353,18 +353,6 @@ pub(super) const RECEIVE: Section = Section {
             get: |config| vec![size_text(config.receive.inflight_bytes_max)],
         },
         Setting {
-            name: "receive.standby-bytes-max",
-            kind: Kind::Size,
-            default: Computed("512MiB, less below 8GiB of memory", |_, _| Ok(())),
-            example: "1GiB",
-            help: "Memory for the last minute of requests from the standbys of HA pairs.",
-            more: "Only tenants with accept_ha_samples use it. When it is used up, both servers \
-                are stored.",
-            hidden: false,
-            set: |config, values| values.put(config.standby_bytes.insert(0), size),
-            get: |config| vec![size_text(config.standby_bytes_max())],
-        },
-        Setting {
             name: "receive.peer-bytes-max",
             kind: Kind::Size,
             default: Computed("512MiB, less below 8GiB of memory", |config, _| {
@@ -393,13 +381,6 @@ fn label_name_or_empty(text: &str) -> Result<String, Reason> {
 
 fn given(text: &str) -> Vec<String> {
     Vec::from_iter((!text.is_empty()).then(|| text.to_owned()))
-}
-
-impl super::Config {
-    /// Memory for the requests of the standbys of HA pairs.
-    pub(crate) fn standby_bytes_max(&self) -> u64 {
-        self.standby_bytes.unwrap_or_else(|| in_proportion(self, 512 << 20))
-    }
 }
 
 /// What a budget of `full` bytes has with the memory of this node, in whole MiB.

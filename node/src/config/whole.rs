@@ -42,8 +42,6 @@ pub struct Config {
     pub(crate) relabel_file: PathBuf,
     /// The label that names the tenant of a series; empty for none.
     pub(crate) split_tenant_label: String,
-    /// `--receive.standby-bytes-max`, if it is given.
-    pub(super) standby_bytes: Option<u64>,
     /// `--query.cache-bytes-max`, if it is given.
     pub(super) result_cache_bytes: Option<u64>,
     /// Queries that take at least this long are logged.
@@ -82,7 +80,6 @@ impl Config {
             relabel_config: String::new(),
             relabel_file: PathBuf::new(),
             split_tenant_label: String::new(),
-            standby_bytes: None,
             result_cache_bytes: None,
             slow_query: None,
             has_admin_api: false,

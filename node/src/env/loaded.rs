@@ -29,24 +29,14 @@ pub struct LoadedFiles {
     pub certificate_ends: BTreeMap<&'static str, i64>,
 }
 
-const LIMITS: &str = "limits";
 const RULE_OBJECTS: &str = "rule-objects";
 
 impl LoadedFiles {
-    /// Whether any of these nodes has reported another limits file.
-    pub(crate) fn have_other_limits<'h>(
-        limits: &Limits,
-        others: impl Iterator<Item = &'h FileHashes>,
-    ) -> bool {
-        let own = limits.text().as_deref().map(short_hash);
-        others.filter_map(|hashes| hashes.get(LIMITS)).any(|hash| Some(hash) != own.as_ref())
-    }
-
     /// Takes them as they were read last.
     pub fn of(tls: &PeerTls, clients: &Clients, limits: &Limits) -> LoadedFiles {
         let files = [
             ("users", clients.hash()),
-            (LIMITS, limits.text().as_deref().map(short_hash)),
+            ("limits", limits.text().as_deref().map(short_hash)),
             ("secret", tls.hash()),
         ];
         let hashes =

@@ -34,7 +34,6 @@ mod deletion;
 mod endpoints;
 mod files;
 mod health;
-mod pairs;
 mod restore;
 mod retention;
 mod ring;
@@ -216,7 +215,6 @@ async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespons
     warnings.extend(endpoints::warnings(&request));
     warnings.extend(retention::warnings(&request, &edge));
     warnings.extend(retention::idle_rules(&request, &edge).await);
-    warnings.extend(pairs::warnings(&request, &edge));
     warnings.extend(snapshots.as_ref().err().cloned());
     HttpResponse::Ok().json(json!({
         "warnings": warnings,

@@ -25,7 +25,6 @@ use crate::tenants::users::{Caller, Permission, Tenants};
 mod blocks;
 mod gauges;
 mod jobs;
-pub(crate) mod pairs;
 mod queries;
 mod usage;
 
@@ -49,7 +48,6 @@ pub(crate) fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/status/top_queries", web::get().to(queries::top))
         .route("/api/v1/granary/queries/{id}/cancel", web::post().to(queries::cancel))
         .route("/api/v1/granary/usage", web::get().to(usage::show))
-        .route("/api/v1/granary/pairs", web::get().to(pairs::show))
         .route("/api/v1/granary/blocks", web::get().to(blocks::show));
 }
 

@@ -29,8 +29,6 @@ pub(crate) enum Reason {
     Retried(&'static str),
     /// A request was stored, but its samples are mixed with those of another sender.
     Merged(&'static str),
-    /// Both servers of an HA pair were stored, although the tenant asks for one.
-    Doubled(&'static str),
     /// A query has no answer.
     Query(&'static str),
 }
@@ -43,7 +41,6 @@ impl Reason {
             Reason::Dropped(reason) => ("dropped", reason),
             Reason::Retried(reason) => ("retried", reason),
             Reason::Merged(reason) => ("merged", reason),
-            Reason::Doubled(reason) => ("doubled", reason),
             Reason::Query(reason) => ("query", reason),
         }
     }

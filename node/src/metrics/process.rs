@@ -21,7 +21,7 @@ pub struct BuildLabels {
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 #[non_exhaustive]
 pub struct BudgetLabels {
-    /// `head`, `queries`, `writes`, `peer_writes`, `standbys`.
+    /// `head`, `queries`, `writes`, `peer_writes`.
     pub budget: &'static str,
 }
 

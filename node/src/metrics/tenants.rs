@@ -26,7 +26,7 @@ pub(super) type LimitsOf = Box<dyn Fn(&TenantName) -> ShownLimits + Send + Sync>
 pub struct RefusalLabels {
     /// As in [`TenantLabels`].
     pub tenant: String,
-    /// `rejected`, `dropped`, `retried`, `merged`, `doubled`, `query`.
+    /// `rejected`, `dropped`, `retried`, `merged`, `query`.
     pub kind: &'static str,
     /// The key of a limit, or a fixed word.
     pub reason: &'static str,
@@ -80,10 +80,6 @@ impl Metrics {
             let why = format!("a write that named this tenant got the status {code}");
             self.count_refusal(tenant, Reason::Dropped(reason), 1, &why);
         }
-    }
-
-    pub(crate) fn count_standby_samples(&self, tenant: &TenantName, samples: u64) {
-        self.tenant_standby_samples.get_or_create(&self.tenant_labels(tenant)).inc_by(samples);
     }
 
     pub(crate) fn count_samples(&self, tenant: &TenantName, samples: u64) {

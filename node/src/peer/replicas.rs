@@ -10,17 +10,16 @@ use prost::Message;
 use proto::record::Record;
 use proto::rpc::{AppendRequest, Header};
 use proto::{NodeId, SeriesId, TenantName};
-use storage::head::LastSample;
 use tokio::time::timeout;
 use tonic::{Response, Status};
 
 use super::client::{client_of, writes_client_of};
-use super::rpc::{LastRequest, NewestRequest, StoreRequest, StoreResponse};
+use super::rpc::{NewestRequest, StoreRequest, StoreResponse};
 use super::short;
 use super::writes::{NEWEST_AS_RECORD, encode_ids, outcome_of};
 use crate::metrics::Metrics;
 use crate::write::lanes::Lanes;
-use crate::write::replica::{Reading, ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
+use crate::write::replica::{ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
 
 /// All replicas of the cluster, this node included.
 pub struct ClusterReplicas {
@@ -94,41 +93,6 @@ impl Replicas for ClusterReplicas {
             async move { client.newest(request).await }
         });
         Ok(call.await?.samples.iter().map(|one| (one.series, one.timestamp_ms)).collect())
-    }
-
-    async fn last(
-        &self,
-        node: NodeId,
-        tenant: &TenantName,
-        asked: &[(SeriesId, i64)],
-        reading: Reading,
-    ) -> Result<Vec<(u32, LastSample)>, ReplicaError> {
-        if node == self.cluster.node_id()
-            && let Some(lanes) = &self.lanes
-        {
-            return Ok(lanes.last(tenant, asked.iter().copied(), reading));
-        }
-        let (ids, until_ms): (Vec<_>, Vec<_>) = asked.iter().copied().unzip();
-        let ids = Bytes::from(encode_ids(&ids));
-        let client = writes_client_of(&self.cluster, node).ok_or_else(no_member)?;
-        let call = self.call(node, size_of_val(asked), |header| {
-            let header = Some(header);
-            let series = NewestRequest { header, tenant: tenant.to_string(), ids: ids.clone() };
-            let request = LastRequest {
-                series: Some(series),
-                until_ms: until_ms.clone(),
-                is_first: reading == Reading::First,
-            };
-            let mut client = client.clone();
-            async move { client.last(request).await }
-        });
-        let found = call.await?.samples.into_iter();
-        let each = found.map(|it| {
-            let mut last = LastSample::new(it.timestamp_ms, it.interval_ms);
-            last.is_marker = it.is_marker;
-            (it.series, last)
-        });
-        Ok(each.collect())
     }
 }
 

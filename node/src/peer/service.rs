@@ -39,7 +39,7 @@ use crate::read::sources::versioned::unversioned;
 use crate::read::{Admission, server as read_server};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::write::lanes::Lanes;
-use crate::write::replica::{Reading, ReplicaError, ReplicaOutcome, ReplicaReport};
+use crate::write::replica::{ReplicaError, ReplicaOutcome, ReplicaReport};
 
 /// How long after the start of a new member reads wait for its head.
 const FIRST_OPEN_MAX: Duration = Duration::from_secs(10);
@@ -249,34 +249,12 @@ impl PeerWrites for PeerService {
         self.check(header.as_ref())?;
         let found = self.look_up(self.parts()?, &tenant, &ids, Lanes::newest);
         let found = found.map_err(|ReplicaError(why)| Status::unavailable(why))?.into_iter();
-        let samples = found.map(|(series, timestamp_ms)| NewestSample {
-            series,
-            timestamp_ms,
-            interval_ms: None,
-            is_marker: false,
-        });
+        let samples = found.map(|(series, timestamp_ms)| NewestSample { series, timestamp_ms });
         Ok(Response::new(NewestResponse { samples: samples.collect() }))
     }
 
-    async fn last(
-        &self,
-        request: Request<LastRequest>,
-    ) -> Result<Response<NewestResponse>, Status> {
-        let LastRequest { series, until_ms, is_first } = request.into_inner();
-        let reading = if is_first { Reading::First } else { Reading::Current };
-        let NewestRequest { header, tenant, ids } = series.unwrap_or_default();
-        self.check(header.as_ref())?;
-        let found = self.look_up(self.parts()?, &tenant, &ids, |lanes, tenant, ids| {
-            lanes.last(tenant, ids.iter().copied().zip(until_ms), reading)
-        });
-        let found = found.map_err(|ReplicaError(why)| Status::unavailable(why))?.into_iter();
-        let samples = found.map(|(series, last)| NewestSample {
-            series,
-            timestamp_ms: last.time_ms,
-            interval_ms: last.interval_ms,
-            is_marker: last.is_marker,
-        });
-        Ok(Response::new(NewestResponse { samples: samples.collect() }))
+    async fn last(&self, _: Request<LastRequest>) -> Result<Response<NewestResponse>, Status> {
+        Ok(Response::new(NewestResponse::default()))
     }
 }
 

@@ -9,7 +9,6 @@ pub mod queryable;
 pub(crate) mod rule_queries;
 mod running;
 mod screening;
-mod switches;
 mod turns;
 mod workspace;
 

@@ -5,7 +5,6 @@ mod exemplars;
 pub mod export;
 pub(crate) mod label_sets;
 pub mod names;
-pub(crate) mod twins;
 mod usage;
 
 pub use exemplars::{SeriesExemplars, selectors_of};

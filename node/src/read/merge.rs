@@ -7,7 +7,7 @@ mod shards;
 mod splits;
 
 use std::cmp::Ordering;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
@@ -45,8 +45,8 @@ pub struct MergedSeries {
     /// Set if the rule for HA pairs needs them.
     groups: Option<pairs::Groups>,
     delivered_ms: OnceLock<i64>,
-    /// The tenants that store an HA pair once.
-    pub electing: BTreeSet<String>,
+    /// See [`cluster::ClusterState::elected_until_ms`].
+    pub elected_until_ms: BTreeMap<String, i64>,
 }
 
 type ServerLabels = Vec<(String, String)>;

@@ -70,7 +70,7 @@ impl Pipeline {
         let stage = WithEndpoints { stores: self.endpoints(), inner: stage };
         // Applies the access policy, and translates matchers on labels that are not stored.
         let stage = ShownLabels(stage);
-        // Adds the margins that the rule for HA pairs looks at. Notice: `Switching`.
+        // Adds the margins that the rule for HA pairs looks at.
         let stage = HaPairs { margins_ms: samples.margins_ms(), inner: stage };
         // Collects the metrics that count as read.
         CountReads(stage)
@@ -110,12 +110,9 @@ impl Pipeline {
             }
         };
         // 3. Add what else the rule for HA pairs needs. It applies when the samples are decoded.
-        let pairs = self.context.request.state.iter().flat_map(|state| state.pairs().keys());
-        let electing = pairs.map(|pair| pair.tenant()).filter(|_| samples == SampleUse::Ranges);
-        let electing = electing.filter(|name| {
-            selections.iter().any(|it| it.tenants.iter().all(|it| it.matches(name)))
-        });
-        merged.electing.extend(electing.map(str::to_owned));
+        let state = self.context.request.state.iter().filter(|_| samples == SampleUse::Ranges);
+        let elected = state.flat_map(|state| state.elected_until_ms());
+        merged.elected_until_ms.extend(elected.map(|(tenant, ms)| (tenant.to_owned(), ms)));
         if samples == SampleUse::Instants && self.context.slot.has_share_of_series() {
             merged = self.with_siblings(merged, &selections[0], rules, dictionary).await?;
         }

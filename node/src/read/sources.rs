@@ -11,7 +11,6 @@ pub(crate) mod restarts;
 pub(crate) mod search;
 pub mod server;
 pub mod stored;
-pub(crate) mod switches;
 pub(crate) mod usage;
 pub(crate) mod versioned;
 pub(crate) mod views;

@@ -31,7 +31,6 @@ use crate::tenants::label_policy::LabelPolicy;
 use crate::tenants::query_limits::TenantSlots;
 use crate::tenants::source_tenants::SourceTenants;
 
-mod failed_scrapes;
 mod recalling;
 mod waiting;
 
@@ -449,7 +448,7 @@ impl Source for TenantSource<'_> {
         expr: &str,
         time_ms: i64,
     ) -> Result<(Answer, Vec<i64>), String> {
-        let (mut answer, Punctuality { late, mut interruptions, is_partial, .. }) =
+        let (mut answer, Punctuality { late, is_partial, .. }) =
             self.wait_for(expr, time_ms).await?;
         let mut lags_ms = Vec::new();
         if let Some(mut late) = late {
@@ -460,9 +459,7 @@ impl Source for TenantSource<'_> {
             met.late = met.late.take().into_iter().chain([late]).max_by_key(|late| late.lag_ms);
         }
         let origins = Box::pin(self.read_origins(&answer, time_ms)).await.unwrap_or_default();
-        interruptions.extend(origins.interruptions);
-        let failed = Box::pin(self.failed_inputs(interruptions, time_ms)).await;
-        for late in origins.late.into_iter().chain(failed) {
+        if let Some(late) = origins.late {
             let missing =
                 answer.missing.get_or_insert(Missing { lag_ms: None, series: Vec::new() });
             missing.lag_ms = missing.lag_ms.max(Some(late.lag_ms));

@@ -17,12 +17,6 @@ mod tests;
 /// When a sender is cut off, the shards of its queue stop at most this far apart.
 const SPREAD_MS_MAX: i64 = 30_000;
 
-/// A switch of an HA pair prolongs the wait of a rule by at most this much.
-const SWITCH_MS_MAX: i64 = 60_000;
-
-/// If the elected server returns instead, the shards of its queue resume within this time.
-const RETURN_MS: i64 = 10_000;
-
 /// The settings for one evaluation of a rule.
 #[derive(Clone, Copy)]
 pub(super) struct Terms<'t> {
@@ -35,8 +29,6 @@ pub(super) struct Terms<'t> {
     pub silence_wait_ms: i64,
     /// The same for the backlog after that; 0 if that would hold up its group.
     pub backlog_wait_ms: i64,
-    /// Reads that begin before this time may lack samples that the switch of an HA pair brings.
-    pub settles_ms: i64,
     /// The metrics that the tenant's rules write.
     pub recorded: &'t BTreeSet<String>,
 }
@@ -75,8 +67,6 @@ pub(super) struct Wait {
     last_read: (i64, usize),
     /// From the first read that found all inputs silent until their backlog last moved.
     silence_ms: Range<i64>,
-    /// Until when it has last waited for the switch of an HA pair.
-    held_ms: Option<i64>,
 }
 
 impl Wait {
@@ -125,11 +115,6 @@ impl Wait {
         if has_moved && terms.backlog_wait_ms > 0 && terms.time_ms <= self.silence_ms.end {
             self.silence_ms.end = read_ms.end;
         }
-        let settles_ms = terms.settles_ms.min(terms.time_ms + terms.wait_ms + SWITCH_MS_MAX);
-        if read_ms.start < settles_ms && !planted!("rules-ignore-switches") {
-            self.held_ms = Some(settles_ms);
-            return Decision::Wait((settles_ms - read_ms.end).max(0));
-        }
         if due_ms <= self.abandoned_ms
             || planted!("rules-do-not-wait")
             || planted!("overtaken-series-has-ended") && inputs.senders == Senders::Sending
@@ -157,7 +142,6 @@ impl Wait {
         let wait_ms = if planted!("alerts-wait-without-end") { i64::MAX } else { terms.wait_ms };
         let mut deadline_ms = due_ms.saturating_add(wait_ms);
         let moved_ms = if planted!("backlog-is-overtaken") { 0 } else { self.moved_ms };
-        deadline_ms = self.held_ms.map_or(deadline_ms, |ms| deadline_ms.max(ms + RETURN_MS));
         if let Patience::Backlog { since_ms, until_ms, backoff_ms } = terms.patience {
             let stalled_ms = moved_ms.max(since_ms + backoff_ms).saturating_add(wait_ms);
             deadline_ms = deadline_ms.max(stalled_ms.min(until_ms));

@@ -230,7 +230,6 @@ impl Start {
         let handle = tokio::runtime::Handle::current();
         let replicas = Arc::new(Joining::new(replicas, edges.cluster.node_id(), handle.clone()));
         let router = Router::new(routing.clone(), replicas, aliases.clone(), options, handle);
-        router.standbys().budget().resize(self.config.standby_bytes_max());
         Some(Ingester {
             router,
             routing,

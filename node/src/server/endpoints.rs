@@ -113,7 +113,6 @@ const ENDPOINTS: &[(&str, Need)] = &[
     ("/api/v1/granary/rules/backfill/results", Need::Read),
     ("/api/v1/granary/tenants", Need::Tenants),
     ("/api/v1/granary/usage", Need::Tenants),
-    ("/api/v1/granary/pairs", Need::Tenants),
     ("/api/v1/granary/blocks", Need::Tenants),
     ("/api/v1/granary/queries/*", Need::Cancel),
     ("/api/v1/granary/status", Need::Cluster),

@@ -168,8 +168,6 @@ struct Entry {
     accept_ha_samples: Option<bool>,
     ha_cluster_label: Option<String>,
     ha_replica_label: Option<String>,
-    #[serde(deserialize_with = "count")]
-    ha_max_clusters: Option<usize>,
     #[serde(deserialize_with = "or_default")]
     request: RequestEntry,
 }
@@ -210,7 +208,6 @@ impl Entry {
             is_on: self.accept_ha_samples.unwrap_or(others.is_on),
             cluster_label: cluster.unwrap_or_else(|| others.cluster_label.clone()),
             replica_label: replica.unwrap_or_else(|| others.replica_label.clone()),
-            pairs_max: limit(self.ha_max_clusters, others.pairs_max),
         }
     }
 
@@ -391,7 +388,7 @@ impl Limits {
         *self.current.read().writes.of(tenant)
     }
 
-    /// How a tenant's HA pairs are named, if it stores them once.
+    /// How a tenant's HA pairs are named, if it has `accept_ha_samples`.
     pub(crate) fn of_pairs(&self, tenant: &TenantName) -> Option<PairSettings> {
         Some(self.current.read().pairs.of(tenant)).filter(|own| own.is_on).cloned()
     }

@@ -1,11 +1,9 @@
-//! The keys of the limits file with which a tenant stores its HA pairs once. They are Mimir's.
+//! The keys of the limits file that name the HA pairs of a tenant. They are Mimir's.
 
 use std::sync::Arc;
 
 use proto::labels::METRIC_NAME;
-
-/// `ha_max_clusters` without a key, as in Mimir.
-const PAIRS_MAX_DEFAULT: usize = 100;
+use proto::remote_write::raw_labels;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PairSettings {
@@ -15,8 +13,22 @@ pub(crate) struct PairSettings {
     pub cluster_label: Arc<str>,
     /// `ha_replica_label`
     pub replica_label: Arc<str>,
-    /// `ha_max_clusters`
-    pub pairs_max: usize,
+}
+
+/// The values of those two labels in a series.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Server<'l> {
+    pub pair: &'l [u8],
+    /// Empty without the label, as in the series that an election has stored.
+    pub name: &'l [u8],
+}
+
+/// Why a node serves only once the others have stopped electing.
+pub(crate) fn why_elected(tenant: &str) -> String {
+    format!(
+        "a node of 0.7 still elects among the HA pairs of tenant {tenant}: turn accept_ha_samples \
+         off in the limits files of those nodes, and on again after the upgrade"
+    )
 }
 
 impl Default for PairSettings {
@@ -25,12 +37,21 @@ impl Default for PairSettings {
             is_on: false,
             cluster_label: "cluster".into(),
             replica_label: "__replica__".into(),
-            pairs_max: PAIRS_MAX_DEFAULT,
         }
     }
 }
 
 impl PairSettings {
+    /// `None` if these label entries name no pair.
+    pub(crate) fn server_of<'l>(&self, entries: &'l [u8]) -> Option<Server<'l>> {
+        let value_of = |wanted: &str| {
+            let mut labels = raw_labels(entries).map_while(Result::ok);
+            labels.find(|(name, _)| *name == wanted.as_bytes()).map(|(_, value)| value)
+        };
+        let pair = value_of(&self.cluster_label)?;
+        Some(Server { pair, name: value_of(&self.replica_label).unwrap_or_default() })
+    }
+
     /// `of_queries` are the values of `--query.replica-label`, if they are known.
     pub(super) fn check(&self, of_queries: Option<&[String]>) -> Result<(), String> {
         let [cluster, replica] = [&*self.cluster_label, &*self.replica_label];
@@ -52,7 +73,7 @@ impl PairSettings {
                  (--query.replica-label): use the label that both servers of a pair share"
             ));
         }
-        // Otherwise each time that both servers are stored, they would count twice.
+        // Otherwise queries would count both servers.
         if !of_queries.iter().any(|name| name == replica) {
             let all = Vec::from_iter(of_queries.iter().map(String::as_str).chain([replica]));
             return Err(format!(
@@ -77,13 +98,13 @@ mod tests {
 
     #[test]
     fn a_tenant_inherits_each_key_on_its_own() {
-        let text = "write:\n  default: {ha_cluster_label: prometheus, ha_max_clusters: 0}\n  \
+        let text = "write:\n  default: {ha_cluster_label: prometheus}\n  \
                     tenants: {a: {accept_ha_samples: true, ha_replica_label: agent}, b: {}}";
         let limits = limits(text).unwrap();
         let [a, b] = ["a", "b"].map(|name| limits.of_pairs(&TenantName::new(name).unwrap()));
         let a = a.unwrap();
         assert_eq!((&*a.cluster_label, &*a.replica_label), ("prometheus", "agent"));
-        assert_eq!((a.pairs_max, b), (usize::MAX, None));
+        assert_eq!(b, None);
     }
 
     #[test]

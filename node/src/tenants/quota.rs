@@ -331,15 +331,14 @@ impl Quota {
         let state = self.state.borrow();
         state.ring_of(tenant).map_or(1, |ring| u64::from(ring.replication_factor))
     }
-}
 
-impl storage::head::Quota for Quota {
-    fn is_deleted(&self, tenant: &TenantName) -> bool {
+    pub(crate) fn is_deleted(&self, tenant: &TenantName) -> bool {
         let state = self.state.borrow();
         state.is_deleting(tenant.as_str()) || state.must_clear(self.node, tenant.as_str())
     }
 
-    fn series_max(&self, tenant: &TenantName) -> u64 {
+    /// This node's share of `head_series_limit`.
+    pub(crate) fn series_max(&self, tenant: &TenantName) -> u64 {
         match self.limits.of(tenant).series_max {
             u64::MAX => u64::MAX,
             limit => {

@@ -69,9 +69,6 @@ impl Store for StoreApi {
         options.reach = reach_of(is_for_granary(&request.matchers));
         options.replica_labels = replica_labels(&request.without_replica_labels)?;
         options.resolution_max_ms = request.max_resolution_window.max(0);
-        if !options.partial_response {
-            self.querier.await_switches(&mut options, None).await;
-        }
         let hides_tenant = options.replica_labels.contains(&self.querier.parts.tenant_label);
         let writer = SeriesWriter::of(&request);
         let is_for_granary = is_for_granary(&request.matchers);

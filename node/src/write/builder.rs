@@ -9,8 +9,8 @@ use tokio::time::Instant;
 use super::SeriesWriter;
 use super::ingester::{Ingester, WriteError};
 use super::metadata::{MetadataKey, key_of};
-use super::pairs::{PairFilter, Protocol, Received};
-use super::relabeling::{Filters, Relabeler, Split};
+use super::outcome::Unavailable;
+use super::relabeling::{Relabeler, Split};
 use super::request::{
     AcceptedTime, LabelSpans, METADATA_ENTRIES_MAX, METADATA_ENTRY_BYTES_MAX, REQUEST_SERIES_MAX,
     Request, SeriesRules,
@@ -18,6 +18,7 @@ use super::request::{
 use crate::codes::Code;
 use crate::tenants::fair_budget::Held;
 use crate::tenants::limits::{LabelLimits, TenantLimits};
+use crate::tenants::pair_settings::why_elected;
 
 /// Small amounts of memory are reserved in such steps.
 const STEP_BYTES: usize = 64 << 10;
@@ -28,9 +29,8 @@ pub struct RequestBuilder<'a> {
     ingester: &'a Ingester,
     pub(super) rules: SeriesRules<'a>,
     pub(super) request: Request,
-    pub(super) filters: Filters,
-    /// What it has left out of the servers of HA pairs.
-    received: Vec<Received>,
+    /// Without one, all series stay as they are.
+    pub(super) relabeler: Option<Relabeler>,
     /// The body of remote write, which the passes for several tenants share.
     pub(super) decompressed: Option<Bytes>,
     /// Memory of the decoded request.
@@ -52,7 +52,6 @@ pub(super) struct Built {
     pub permit: Option<Held>,
     /// The metadata to remember once it is durable.
     pub metadata: Vec<MetadataKey>,
-    pub received: Vec<Received>,
 }
 
 impl<'a> RequestBuilder<'a> {
@@ -65,8 +64,7 @@ impl<'a> RequestBuilder<'a> {
             ingester,
             rules,
             request: Request::empty(tenant.clone()),
-            filters: Filters::default(),
-            received: Vec::new(),
+            relabeler: None,
             decompressed: None,
             permit: None,
             body_bytes: 0,
@@ -82,42 +80,34 @@ impl<'a> RequestBuilder<'a> {
         let mut relabeler =
             Relabeler::new(self.request.tenant.clone(), self.ingester.quota.limits());
         relabeler.split = split;
-        self.filters.relabeler = Some(relabeler).filter(|relabeler| !relabeler.is_idle());
+        self.relabeler = Some(relabeler).filter(|relabeler| !relabeler.is_idle());
     }
 
     /// For the results of queries, which show their tenant in this label.
     pub(crate) fn omit_tenant_label(&mut self, name: &str) {
         let new = || Relabeler::new(self.request.tenant.clone(), self.ingester.quota.limits());
-        self.filters.relabeler.get_or_insert_with(new).implied_label = Some(name.to_owned());
+        self.relabeler.get_or_insert_with(new).implied_label = Some(name.to_owned());
     }
 
-    /// Elects among the servers in the body that follows, if the tenant stores its pairs once.
-    pub(super) fn begin_pairs(&mut self) {
-        let Ingester { quota, routing, .. } = self.ingester;
-        let tenant = &self.request.tenant;
-        if self.filters.pairs.is_none()
-            && let Some(settings) = quota.limits().of_pairs(tenant)
-        {
-            self.filters.pairs =
-                Some(PairFilter::receiving(routing.cluster(), quota, tenant, settings));
+    /// Fails while nodes of 0.7 would store the tenant's HA pairs under other labels.
+    pub(super) fn check_no_election(&self) -> Result<(), WriteError> {
+        let tenant = self.request.tenant.as_str();
+        let elected = self.ingester.routing.cluster().elected_pairs();
+        match elected.iter().any(|pair| pair.tenant() == tenant) {
+            true => Err(Unavailable::NotReady(why_elected(tenant)).into()),
+            false => Ok(()),
         }
-    }
-
-    pub(super) fn end_pairs(&mut self, protocol: Protocol, body: &[u8]) {
-        let Some(pairs) = self.filters.pairs.take() else { return };
-        let split = self.filters.relabeler.as_ref().and_then(|it| it.split.as_ref());
-        self.received.extend(pairs.finish(protocol, body, split));
     }
 
     /// The other tenants that the series have named.
     pub(super) fn take_other_tenants(&mut self) -> BTreeMap<TenantName, u64> {
-        let split = self.filters.relabeler.as_mut().and_then(|relabeler| relabeler.split.as_mut());
+        let split = self.relabeler.as_mut().and_then(|relabeler| relabeler.split.as_mut());
         split.map(|split| std::mem::take(&mut split.others)).unwrap_or_default()
     }
 
     /// Whether series can name their tenants.
     pub(crate) fn is_split(&self) -> bool {
-        self.filters.relabeler.as_ref().is_some_and(|relabeler| relabeler.split.is_some())
+        self.relabeler.as_ref().is_some_and(|relabeler| relabeler.split.is_some())
     }
 
     /// Forgets the metadata of a request that has no tenant of its own to keep it.
@@ -137,12 +127,12 @@ impl<'a> RequestBuilder<'a> {
 
     /// See [`Relabeler::is_later_pass`].
     pub(crate) fn is_later_pass(&self) -> bool {
-        self.filters.relabeler.as_ref().is_some_and(Relabeler::is_later_pass)
+        self.relabeler.as_ref().is_some_and(Relabeler::is_later_pass)
     }
 
     /// Whether the last series is stored for this tenant, and was not dropped by a rule.
     pub(crate) fn has_kept_last(&self) -> bool {
-        self.filters.relabeler.as_ref().is_none_or(|relabeler| relabeler.has_kept_last)
+        self.relabeler.as_ref().is_none_or(|relabeler| relabeler.has_kept_last)
     }
 
     /// Shows in the tenant's usage that several senders write to the same series.
@@ -168,7 +158,7 @@ impl<'a> RequestBuilder<'a> {
 
     /// The same after relabeling; `None` without it, or if this pass does not store the series.
     pub(crate) fn relabeled_id(&mut self, labels: &[u8]) -> Option<SeriesId> {
-        let stored = self.filters.relabeler.as_mut()?.stored_labels(labels)?;
+        let stored = self.relabeler.as_mut()?.stored_labels(labels)?;
         Some(self.rules.hasher.id_of(stored))
     }
 
@@ -210,12 +200,10 @@ impl<'a> RequestBuilder<'a> {
     pub(super) fn series_kept_by(
         &mut self,
         labels: &[u8],
-        keep: impl Fn(&mut LabelSpans),
-        fill: impl FnMut(&mut SeriesWriter<'_>),
+        keep: impl FnOnce(&mut LabelSpans),
+        fill: impl FnOnce(&mut SeriesWriter<'_>),
     ) -> Result<bool, WriteError> {
-        self.check_series()?;
-        let is_own =
-            self.request.add_sent_series(&self.rules, &mut self.filters, labels, keep, fill);
+        let is_own = self.add_series(labels, keep, fill)?;
         if is_own || !self.is_later_pass() {
             let grown = self.take_rich_bytes();
             self.reserve(labels.len() + grown)?;
@@ -231,13 +219,7 @@ impl<'a> RequestBuilder<'a> {
         fill: impl FnOnce(&mut SeriesWriter<'_>),
     ) -> Result<bool, WriteError> {
         self.check_series()?;
-        Ok(self.request.add_series(
-            &self.rules,
-            self.filters.relabeler.as_mut(),
-            labels,
-            keep,
-            fill,
-        ))
+        Ok(self.request.add_series(&self.rules, self.relabeler.as_mut(), labels, keep, fill))
     }
 
     /// Adds a series with one float, but not its labels. `None` if that needs a check, more memory
@@ -374,11 +356,11 @@ impl<'a> RequestBuilder<'a> {
     pub(super) fn finish(mut self) -> Result<Built, WriteError> {
         let grown = self.take_rich_bytes();
         self.reserve(grown)?;
-        let RequestBuilder { ingester, rules, mut request, permit, metadata, received, .. } = self;
+        let RequestBuilder { ingester, rules, mut request, permit, metadata, .. } = self;
         request.resolve(&ingester.aliases);
         check_size(&request, rules.limits)
             .inspect_err(|_| ingester.metrics.count_refused(&request.tenant, request.samples()))?;
-        Ok(Built { request, permit, metadata: metadata.into_keys().collect(), received })
+        Ok(Built { request, permit, metadata: metadata.into_keys().collect() })
     }
 }
 

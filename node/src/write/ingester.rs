@@ -15,7 +15,7 @@ use super::builder::{Built, RequestBuilder};
 use super::membership::ClusterRouting;
 use super::metadata::SentMetadata;
 use super::outcome::{Unavailable, WriteOutcome};
-use super::request::{AcceptedTime, Deferred, SeriesRules};
+use super::request::{AcceptedTime, Deferred, Request, SeriesRules};
 use super::router::Router;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
@@ -169,17 +169,11 @@ impl Ingester {
             if is_exempt { WriteSettings::default() } else { self.quota.settings_of(tenant) };
         let mut built = self.decode(tenant, settings, accepted, deadline, fill).await?;
         built.request.is_exempt = is_exempt;
-        let received = std::mem::take(&mut built.received);
-        received.iter().for_each(|received| self.report_servers(received));
-        let mut written = self.store(built).await?;
-        for received in received {
-            Box::pin(self.accept_pairs(received, &mut written)).await?;
-        }
-        Ok(written)
+        self.store(built).await
     }
 
     /// Runs `fill` when it is the tenant's turn.
-    pub(super) async fn decode(
+    async fn decode(
         &self,
         tenant: &TenantName,
         settings: WriteSettings,
@@ -209,14 +203,24 @@ impl Ingester {
         let mut builder = RequestBuilder::new(self, tenant, rules);
         fill(&mut builder)?;
         let built = builder.finish()?;
-        if !self.quota.may_send(tenant, &limits, built.request.samples()) {
+        if !self.quota.may_send(tenant, &limits, self.charged_samples(&built.request)) {
             return Err(too_fast(tenant, &limits));
         }
         Ok(built)
     }
 
-    pub(super) async fn store(&self, built: Built) -> Result<WriteOutcome, WriteError> {
-        let Built { request, permit, metadata, .. } = built;
+    /// Both servers of an HA pair send the same samples, so each pays for half of them.
+    fn charged_samples(&self, request: &Request) -> usize {
+        let pairs = self.quota.limits().of_pairs(&request.tenant);
+        let is_of_pair = pairs.is_some_and(|pairs| {
+            let labels = request.first_labels().unwrap_or_default();
+            pairs.server_of(&labels).is_some_and(|server| !server.name.is_empty())
+        });
+        if is_of_pair { request.samples().div_ceil(2) } else { request.samples() }
+    }
+
+    async fn store(&self, built: Built) -> Result<WriteOutcome, WriteError> {
+        let Built { request, permit, metadata } = built;
         let tenant = &request.tenant.clone();
         let Deferred { histograms, exemplars } = request.deferred;
         let dropped = request.dropped;

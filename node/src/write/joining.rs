@@ -12,11 +12,10 @@ use async_trait::async_trait;
 use parking_lot::Mutex;
 use proto::record::Record;
 use proto::{NodeId, SampleBatch, SeriesId, TenantName};
-use storage::head::LastSample;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::replica::{Reading, ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
+use super::replica::{ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
 
 /// Calls under way for one peer and tenant. With two, one can travel while the other is synced.
 const CALLS_MAX: usize = 2;
@@ -116,16 +115,6 @@ impl Replicas for Joining {
         ids: &[SeriesId],
     ) -> Result<Vec<(u32, i64)>, ReplicaError> {
         self.0.replicas.newest(node, ring, tenant, ids).await
-    }
-
-    async fn last(
-        &self,
-        node: NodeId,
-        tenant: &TenantName,
-        asked: &[(SeriesId, i64)],
-        reading: Reading,
-    ) -> Result<Vec<(u32, LastSample)>, ReplicaError> {
-        self.0.replicas.last(node, tenant, asked, reading).await
     }
 }
 

@@ -11,12 +11,10 @@ use journal::Position;
 use proto::record::Record;
 use proto::{SampleBatch, SeriesId, TenantName};
 use storage::StorageError;
-use storage::head::LastSample;
 use storage::head::{AppendReport, Head};
 use tokio::sync::{mpsc, oneshot};
 
-use super::first_readings::FirstReadings;
-use super::replica::{Reading, ReplicaError, ReplicaOutcome, ReplicaReport};
+use super::replica::{ReplicaError, ReplicaOutcome, ReplicaReport};
 use crate::codes::Code;
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::limits_file::Limits;
@@ -58,7 +56,6 @@ pub struct Lanes {
     limits: Arc<Limits>,
     slots: Arc<FairBudget>,
     senders: Vec<mpsc::UnboundedSender<Job>>,
-    first_readings: Arc<FirstReadings>,
 }
 
 impl Lanes {
@@ -66,7 +63,7 @@ impl Lanes {
     pub fn new(head: Arc<Head>, limits: Arc<Limits>, lanes: usize) -> (Lanes, Vec<LaneReader>) {
         let slots = FairBudget::with_reserve(REQUESTS_MAX);
         let (senders, readers) = (0..lanes.max(1)).map(|_| lane()).unzip();
-        (Lanes { head, limits, slots, senders, first_readings: Arc::default() }, readers)
+        (Lanes { head, limits, slots, senders }, readers)
     }
 
     /// Makes a record durable in this node's head.
@@ -102,27 +99,6 @@ impl Lanes {
     pub(crate) fn newest(&self, tenant: &TenantName, ids: &[SeriesId]) -> Vec<(u32, i64)> {
         let found = (0..).zip(ids).filter_map(|(index, id)| {
             self.head.newest_sample_ms(tenant, *id).map(|time_ms| (index, time_ms))
-        });
-        found.collect()
-    }
-
-    /// The same for the last sample of each series up to the time beside its ID.
-    pub(crate) fn last(
-        &self,
-        tenant: &TenantName,
-        asked: impl Iterator<Item = (SeriesId, i64)>,
-        reading: Reading,
-    ) -> Vec<(u32, LastSample)> {
-        // Checks of the standbys ask every few seconds.
-        self.first_readings.forget_if_idle();
-        let found = (0..).zip(asked).filter_map(|(index, (id, until_ms))| {
-            let last = match reading {
-                Reading::Current => self.head.last_sample(tenant, id, until_ms),
-                Reading::First => self
-                    .first_readings
-                    .get(id, until_ms, || self.head.last_sample(tenant, id, until_ms)),
-            };
-            Some((index, last?))
         });
         found.collect()
     }

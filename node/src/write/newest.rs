@@ -2,19 +2,16 @@
 //!
 //! A start timestamp becomes a sample of value 0. If the series already has a later sample, the
 //! start is wrong or its zero is already stored, and a zero among the samples would look like a
-//! counter reset. The samples of an HA pair's standby are compared with what is stored, too.
+//! counter reset.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use proto::{KeyedMap, NodeId, SeriesId, TenantName};
-use storage::head::LastSample;
 use tokio::time::{Duration, timeout};
 
-use super::replica::{Reading, Replicas};
+use super::replica::Replicas;
 use super::router::View;
-use super::split::Group;
-use super::tally::FALLBACKS_MAX;
 
 /// The replicas to ask, and for how long.
 pub(super) struct Owners<'a> {
@@ -24,66 +21,12 @@ pub(super) struct Owners<'a> {
     pub time_limit: Duration,
 }
 
-/// A question for the last sample of a series up to a time.
-#[derive(Clone, Copy)]
-pub(super) struct Lookup {
-    pub id: SeriesId,
-    /// The hash that chooses its shard.
-    pub route: SeriesId,
-    pub until_ms: i64,
-}
-
 impl Owners<'_> {
-    fn group_of(&self, route: SeriesId) -> &Group {
-        let View { ring, seed, width, .. } = self.view;
-        &ring.groups[ring.group_of(route, proto::ids::tenant_start(*seed), *width)]
-    }
-
-    /// Those of the nodes that are likely to respond in time.
-    fn among<'n>(&'n self, nodes: &'n [NodeId]) -> impl Iterator<Item = NodeId> {
-        let nodes = nodes.iter().copied();
-        nodes.filter(|node| self.view.live.contains(node) && !self.slow.contains(node))
-    }
-
+    /// The owners that are likely to respond in time.
     fn of(&self, route: SeriesId) -> impl Iterator<Item = NodeId> {
-        self.among(&self.group_of(route).owners)
-    }
-
-    /// For each lookup, the last sample on any owner. `None` unless an owner of each has responded.
-    ///
-    /// A switch also asks the likely fallbacks. In a rolling restart, one of them may have the only
-    /// reachable copy of the last sample, and the successor would store an earlier one.
-    pub(super) async fn last(
-        &self,
-        tenant: &TenantName,
-        lookups: &[Lookup],
-        reading: Reading,
-    ) -> Option<Vec<Option<LastSample>>> {
-        let fallbacks = if reading == Reading::First { FALLBACKS_MAX } else { 0 };
-        let groups = Vec::from_iter(lookups.iter().map(|lookup| self.group_of(lookup.route)));
-        let mut by_node: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
-        for (at, Group { owners, reserves }) in groups.iter().enumerate() {
-            let nodes = self.among(owners).chain(self.among(reserves).take(fallbacks));
-            nodes.for_each(|node| by_node.entry(node).or_default().push(at));
-        }
-        let calls = by_node.iter().map(|(node, positions)| async move {
-            let asked = positions.iter().map(|at| (lookups[*at].id, lookups[*at].until_ms));
-            let asked = Vec::from_iter(asked);
-            timeout(self.time_limit, self.replicas.last(*node, tenant, &asked, reading)).await
-        });
-        let responses = join_all(calls).await;
-        let mut lasts: Vec<Option<LastSample>> = vec![None; lookups.len()];
-        let mut has_owner = vec![false; lookups.len()];
-        for ((node, positions), response) in by_node.iter().zip(responses) {
-            let Ok(Ok(found)) = response else { continue };
-            positions.iter().for_each(|at| has_owner[*at] |= groups[*at].owners.contains(node));
-            for (index, last) in found {
-                let Some(at) = positions.get(index as usize).copied() else { continue };
-                let both = lasts[at].into_iter().chain([last]);
-                lasts[at] = both.max_by_key(|it| (it.time_ms <= lookups[at].until_ms, *it));
-            }
-        }
-        (!has_owner.contains(&false)).then_some(lasts)
+        let View { ring, seed, width, live, .. } = self.view;
+        let group = &ring.groups[ring.group_of(route, proto::ids::tenant_start(*seed), *width)];
+        group.owners.iter().copied().filter(|node| live.contains(node) && !self.slow.contains(node))
     }
 
     /// The newest timestamp of each series on any owner, or `i64::MIN` for a new series. If no

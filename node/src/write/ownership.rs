@@ -1,17 +1,21 @@
 //! Which series of a tenant this node owns. Only those count against `head_series_limit`, as long
 //! as an owner has the others.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::{Cluster, ClusterState};
+use parking_lot::Mutex;
 use proto::ids::{SeriesHasher, tenant_seed, tenant_start};
 use proto::{Labels, NodeId, SeriesId, TenantName};
 use storage::head::MetricLimits;
 use tokio::sync::watch;
 
+use super::pair_counts::PairCounts;
 use super::recorded::RecordedMetrics;
 use super::split::RingView;
 use super::tables::Tables;
+use crate::tenants::pair_settings::PairSettings;
 use crate::tenants::quota::Quota;
 
 /// The head's quota: this node's shares of the limits, and the series that they apply to.
@@ -22,6 +26,8 @@ pub(crate) struct OwnedQuota {
     node: NodeId,
     tables: Tables,
     recorded: RecordedMetrics,
+    /// Of the tenants that have series limits and `accept_ha_samples`.
+    pair_counts: Mutex<BTreeMap<TenantName, PairCounts>>,
 }
 
 /// The series of one tenant that this node owns at one moment.
@@ -35,14 +41,39 @@ pub(crate) struct Ownership {
 
 impl OwnedQuota {
     pub(crate) fn new(quota: Arc<Quota>, cluster: &Cluster) -> OwnedQuota {
-        let (tables, recorded) = Default::default();
-        OwnedQuota { quota, state: cluster.watch(), node: cluster.node_id(), tables, recorded }
+        OwnedQuota {
+            quota,
+            state: cluster.watch(),
+            node: cluster.node_id(),
+            tables: Tables::default(),
+            recorded: RecordedMetrics::default(),
+            pair_counts: Mutex::default(),
+        }
+    }
+
+    /// How a tenant's HA pairs are named, if series limits apply to each of their servers.
+    pub(crate) fn pairs(&self, tenant: &TenantName) -> Option<PairSettings> {
+        let pairs = self.quota.limits().of_pairs(tenant);
+        pairs.filter(|_| self.limits_series(tenant) && !journal::planted!("both-servers-count"))
+    }
+
+    /// New series only add to the counts, so each walk over a tenant's series replaces them.
+    pub(crate) fn set_pair_counts(&self, tenant: &TenantName, counts: PairCounts) {
+        self.pair_counts.lock().insert(tenant.clone(), counts);
+    }
+
+    pub(crate) fn retain_pair_counts(&self, has_series: impl Fn(&TenantName) -> bool) {
+        self.pair_counts.lock().retain(|tenant, _| has_series(tenant));
+    }
+
+    fn limits_series(&self, tenant: &TenantName) -> bool {
+        let settings = self.quota.settings_of(tenant);
+        settings.limits.series_max < u64::MAX || settings.metric_series_max.is_some()
     }
 
     /// `None` if it does not matter, because the tenant has no limit on series.
     pub(crate) fn ownership(&self, tenant: &TenantName) -> Option<Ownership> {
-        let settings = self.quota.settings_of(tenant);
-        if settings.limits.series_max == u64::MAX && settings.metric_series_max.is_none() {
+        if !self.limits_series(tenant) {
             return None;
         }
         let state = self.state.borrow().clone();
@@ -88,6 +119,18 @@ fn generous_part(limit: u64, part: f64) -> u64 {
 impl storage::head::Quota for OwnedQuota {
     fn series_max(&self, tenant: &TenantName) -> u64 {
         self.quota.series_max(tenant)
+    }
+
+    fn is_paid_for(&self, tenant: &TenantName, labels: &Labels) -> bool {
+        let server = self.pairs(tenant).and_then(|pairs| pairs.server_of(labels.as_bytes()));
+        let Some(server) = server else { return false };
+        self.pair_counts.lock().get(tenant).is_some_and(|counts| counts.has_spare(server))
+    }
+
+    fn note_series(&self, tenant: &TenantName, labels: &Labels) {
+        if let Some(server) = self.pairs(tenant).and_then(|it| it.server_of(labels.as_bytes())) {
+            self.pair_counts.lock().entry(tenant.clone()).or_default().add(server);
+        }
     }
 
     /// Series are spread by their hashes, so each node enforces its part of a limit by itself.

@@ -8,7 +8,6 @@ use proto::TenantName;
 use proto::labels::{DELTA, TEMPORALITY_LABEL};
 
 use super::SeriesWriter;
-use super::pairs::PairFilter;
 use super::request::{LabelSpans, Request, SeriesRules, short_name_of, shown};
 use crate::relabel::{LabelSet, Relabeling};
 use crate::tenants::limits_file::Limits;
@@ -18,13 +17,6 @@ use crate::tenants::users::Caller;
 const TENANT_ID: &str = "__meta_tenant_id";
 /// Most tenants that the series of one request may name.
 pub(super) const TENANTS_MAX: usize = 10_000;
-
-/// What decides on the series of a request, in this order. Without either, all stay as they are.
-#[derive(Default)]
-pub(super) struct Filters {
-    pub relabeler: Option<Relabeler>,
-    pub pairs: Option<PairFilter>,
-}
 
 /// The relabelling of one tenant's series.
 pub(crate) struct Relabeler {
@@ -184,41 +176,6 @@ impl Split {
 }
 
 impl Request {
-    /// [`Request::add_series`] for remote write, whose series may be those of an HA pair.
-    #[inline]
-    pub(super) fn add_sent_series(
-        &mut self,
-        rules: &SeriesRules<'_>,
-        filters: &mut Filters,
-        labels: &[u8],
-        keep: impl Fn(&mut LabelSpans),
-        fill: impl FnMut(&mut SeriesWriter<'_>),
-    ) -> bool {
-        let relabeler = filters.relabeler.as_mut();
-        let fate = relabeler.map_or(Fate::Same, |relabeler| relabeler.fate_of(labels));
-        let Some(pairs) = &mut filters.pairs else {
-            return self.add_by_fate(rules, fate, labels, keep, fill);
-        };
-        let is_changed = matches!(fate, Fate::Changed(_));
-        let stored = match fate {
-            Fate::Same => Some(labels),
-            Fate::Changed(changed) if self.has_room_for(rules, labels, changed) => Some(changed),
-            Fate::Changed(_) | Fate::Dropped | Fate::Foreign | Fate::Refused(_) => None,
-        };
-        match stored.and_then(|stored| pairs.find(stored).map(|found| (stored, found))) {
-            Some((stored, found)) => {
-                self.relabeled_bytes += stored.len().saturating_sub(labels.len());
-                let keep = |spans: &mut LabelSpans| match is_changed {
-                    true => spans.push_copy(stored),
-                    false => keep(spans),
-                };
-                pairs.add(self, rules, found, keep, fill);
-                true
-            }
-            None => !pairs.is_release() && self.add_by_fate(rules, fate, labels, keep, fill),
-        }
-    }
-
     /// Beyond this the request fails as too large. Until then it must not grow.
     #[inline]
     fn has_room_for(&self, rules: &SeriesRules<'_>, labels: &[u8], changed: &[u8]) -> bool {
@@ -238,18 +195,6 @@ impl Request {
         fill: impl FnOnce(&mut SeriesWriter<'_>),
     ) -> bool {
         let fate = relabeler.map_or(Fate::Same, |relabeler| relabeler.fate_of(labels));
-        self.add_by_fate(rules, fate, labels, keep, fill)
-    }
-
-    #[inline]
-    fn add_by_fate(
-        &mut self,
-        rules: &SeriesRules<'_>,
-        fate: Fate<'_>,
-        labels: &[u8],
-        keep: impl FnOnce(&mut LabelSpans),
-        fill: impl FnOnce(&mut SeriesWriter<'_>),
-    ) -> bool {
         let (stored, is_skipped) = match fate {
             Fate::Same => (labels, false),
             Fate::Changed(changed) => {

@@ -13,8 +13,7 @@ use proto::remote_write::{
 use proto::{MetricType, Times};
 
 use super::builder::check_count;
-use super::pairs::Protocol;
-use super::relabeling::Filters;
+use super::relabeling::Relabeler;
 use super::request::{REQUEST_SERIES_MAX, Request, SeriesRules, Source, is_young, short_name_of};
 use super::{RequestBuilder, SeriesWriter, WriteError};
 
@@ -44,9 +43,9 @@ impl Request {
         &mut self,
         body: &Bytes,
         rules: &SeriesRules<'_>,
-        filters: &mut Filters,
+        mut relabeler: Option<&mut Relabeler>,
     ) -> Result<(), WalkError> {
-        let is_later_pass = filters.relabeler.as_ref().is_some_and(|it| it.is_later_pass());
+        let is_later_pass = relabeler.as_ref().is_some_and(|it| it.is_later_pass());
         let mut scratch = Scratch::default();
         self.spans.begin(Source::Entries(body.clone()));
         for part in walk(body) {
@@ -63,9 +62,9 @@ impl Request {
                 }
             };
             let mut walked = Ok(());
-            self.add_sent_series(
+            self.add_series(
                 rules,
-                filters,
+                relabeler.as_deref_mut(),
                 &series.labels,
                 |spans| match &series.labels {
                     Cow::Borrowed(entries) => spans.push_part(body, entries),
@@ -206,16 +205,16 @@ impl RequestBuilder<'_> {
     /// Adds the series and metadata of a remote write 1.0 body, compressed with snappy's block
     /// format or with zstd.
     pub fn remote_write(&mut self, body: &[u8]) -> Result<(), WriteError> {
+        self.check_no_election()?;
         let decoded = self.decompress(body)?;
-        self.begin_pairs();
-        let taken = self.request.take_version_1(&decoded, &self.rules, &mut self.filters);
+        let taken = self.request.take_version_1(&decoded, &self.rules, self.relabeler.as_mut());
         taken.map_err(|error| WriteError::Invalid(error.to_string()))?;
-        self.end_pairs(Protocol::One, body);
         Ok(())
     }
 
     /// The same for remote write 2.0.
     pub fn remote_write_2(&mut self, body: &[u8]) -> Result<(), WriteError> {
+        self.check_no_election()?;
         let decoded = self.decompress(body)?;
         let request = v2::Request::parse(&decoded).map_err(invalid)?;
         check_count("symbols", request.symbol_count, SYMBOLS_MAX, "a fixed limit")?;
@@ -228,14 +227,12 @@ impl RequestBuilder<'_> {
             written: v2::WrittenLabels::default(),
             scratch: Scratch::default(),
         };
-        self.begin_pairs();
         for message in request.messages() {
             match self.take_usual_series(message, &mut walk) {
                 Some(taken) => taken?,
                 None => self.take_series(message, &mut walk)?,
             }
         }
-        self.end_pairs(Protocol::Two, body);
         Ok(())
     }
 
@@ -254,7 +251,7 @@ impl RequestBuilder<'_> {
             return None;
         }
         let labels = walk.written.entries();
-        if self.filters.relabeler.is_some() || self.filters.pairs.is_some() {
+        if self.relabeler.is_some() {
             let taken = self.series_kept_by(
                 labels,
                 |spans| spans.push_part(walk.symbols.body(), message),

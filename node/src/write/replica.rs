@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use proto::record::Record;
 use proto::{NodeId, SeriesId, TenantName};
 use storage::StorageError;
-use storage::head::{AppendReport, Appended, LastSample, MetricRefusal};
+use storage::head::{AppendReport, Appended, MetricRefusal};
 
 /// Sends records to the nodes of the cluster, this one included.
 #[async_trait]
@@ -39,27 +39,6 @@ pub trait Replicas: Send + Sync {
     ) -> Result<Vec<(u32, i64)>, ReplicaError> {
         Err(ReplicaError("it cannot look up samples".to_owned()))
     }
-
-    /// The same for the last sample of each series up to the time beside its ID.
-    async fn last(
-        &self,
-        _node: NodeId,
-        _tenant: &TenantName,
-        _asked: &[(SeriesId, i64)],
-        _reading: Reading,
-    ) -> Result<Vec<(u32, LastSample)>, ReplicaError> {
-        Err(ReplicaError("it cannot look up samples".to_owned()))
-    }
-}
-
-/// Which state of a series a lookup shows.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Reading {
-    /// What it has now.
-    Current,
-    /// What it had when the node was first asked about that time, during the same switch.
-    First,
 }
 
 /// What became of a record on a replica: all of it is durable there except for what is named here.

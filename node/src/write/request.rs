@@ -18,13 +18,12 @@ use proto::{
 
 use super::alias::Aliases;
 use super::outcome::Rejections;
-use super::relabeling::Filters;
 use super::split::RingView;
 use crate::tenants::limits::{LabelLimits, TenantLimits};
 use names::{check_name, name_of, valid_labels, why_invalid};
 pub(crate) use names::{short_name_of, shown};
 pub use series::SeriesWriter;
-pub(super) use series::{Counted, Portion, is_young};
+pub(super) use series::is_young;
 pub(super) use spans::{LabelSpans, Source};
 
 /// Most series in one request: what peers take in one record, with room.
@@ -231,7 +230,7 @@ impl Request {
             erased: None,
             erased_until_ms: i64::MIN,
         };
-        request.take_version_1(body, &rules, &mut Filters::default())?;
+        request.take_version_1(body, &rules, None)?;
         request.resolve(aliases);
         Ok(request)
     }
@@ -368,39 +367,15 @@ impl Request {
         (&self.timestamps[range.clone()], &self.values[range])
     }
 
-    /// The time of one of a series' samples.
-    pub(super) fn time_of(&self, series: usize) -> Option<i64> {
-        let histogram = self.histograms.of_series(series).last();
-        let of_histogram = histogram.map(|at| self.histograms.timestamps()[at]);
-        self.samples_of(series).0.last().copied().or(of_histogram)
-    }
-
-    /// The series and the time of each float and each histogram.
-    pub(super) fn sample_times(&self) -> impl Iterator<Item = (usize, i64)> {
-        (0..self.series()).flat_map(move |series| {
-            let histograms = self.histograms.of_series(series);
-            let histograms = histograms.map(|at| self.histograms.timestamps()[at]);
-            self.samples_of(series).0.iter().copied().chain(histograms).map(move |ms| (series, ms))
-        })
-    }
-
-    /// The numbers of floats and histograms so far.
-    #[inline]
-    pub(super) fn position(&self) -> [usize; 2] {
-        [self.timestamps.len(), self.histograms.len()]
-    }
-
-    /// The newest sample that was added after a [`Request::position`].
-    #[inline]
-    pub(super) fn newest_since(&self, position: [usize; 2]) -> Option<i64> {
-        let histograms = &self.histograms.timestamps()[position[1]..];
-        self.timestamps[position[0]..].iter().chain(histograms).copied().max()
-    }
-
     /// Labels of a series if they are valid and canonical: only then its id is the real one.
     pub fn canonical_labels(&self, series: usize) -> Option<Labels> {
         let labels = Labels::from_canonical(self.spans.entries(series)).ok()?;
         check_name(&labels).is_ok().then_some(labels)
+    }
+
+    /// The label entries of its first series, as they were sent or relabeled.
+    pub(super) fn first_labels(&self) -> Option<Bytes> {
+        (self.series() > 0).then(|| self.spans.entries(0))
     }
 
     /// The series in words, for messages.

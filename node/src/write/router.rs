@@ -20,16 +20,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use journal::planted;
 use proto::{KeyedMap, NodeId, SeriesId, TenantName};
-use storage::head::LastSample;
 use tokio::time::{Instant, timeout_at};
 
 use super::alias::Aliases;
 use super::bodies::Bodies;
-use super::newest::{Lookup, Owners};
+use super::newest::Owners;
 use super::outcome::{Unavailable, WriteOutcome};
-use super::pairs::Standbys;
 use super::recent_deltas::RecentDeltas;
-use super::replica::{Reading, Replicas};
+use super::replica::Replicas;
 use super::request::{Request, Sent};
 use super::resources::RecentResources;
 use super::slow::SlowNodes;
@@ -107,7 +105,6 @@ pub struct Router {
     slow: SlowNodes,
     recent_deltas: RecentDeltas,
     recent_resources: RecentResources,
-    standbys: Standbys,
     bodies: Bodies,
     options: RouterOptions,
     runtime: tokio::runtime::Handle,
@@ -147,7 +144,6 @@ impl Router {
             slow,
             recent_deltas,
             recent_resources,
-            standbys: Standbys::default(),
             bodies: Bodies::default(),
             options,
             runtime,
@@ -164,36 +160,9 @@ impl Router {
         &self.recent_resources
     }
 
-    /// The requests of standbys that this node keeps.
-    pub(crate) fn standbys(&self) -> &Standbys {
-        &self.standbys
-    }
-
     /// The requests that have arrived only in part.
     pub(super) fn bodies(&self) -> &Bodies {
         &self.bodies
-    }
-
-    /// For some series of a request, the last stored sample up to the time beside each.
-    pub(super) async fn last_samples(
-        &self,
-        request: &Request,
-        asked: &[(usize, i64)],
-        reading: Reading,
-    ) -> Result<Vec<Option<LastSample>>, Unavailable> {
-        let view = self.routing.view(&request.tenant).await?;
-        let routes = request.routes_in(&view.ring);
-        let lookups = Vec::from_iter(asked.iter().map(|(series, until_ms)| Lookup {
-            id: request.ids[*series],
-            route: routes[*series],
-            until_ms: *until_ms,
-        }));
-        // No sender waits for most of these lookups, so slow owners count too.
-        let time_limit = self.options.request_timeout / 4;
-        let owners =
-            Owners { replicas: &*self.replicas, view: &view, slow: &BTreeSet::new(), time_limit };
-        let lasts = owners.last(&request.tenant, &lookups, reading).await;
-        lasts.ok_or_else(|| Unavailable::NotReady("no owner of some series responds".to_owned()))
     }
 
     /// Makes a request durable. The permit is freed when the last send has ended.

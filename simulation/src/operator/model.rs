@@ -141,8 +141,6 @@ pub struct Model {
     pub adoption: Adoption,
     /// By tenant and name. `false` for a removed one, which old disks may bring back.
     pub rule_groups: BTreeMap<(String, String), bool>,
-    /// The HA pair of each tenant, if it is known; `None` after the tenant's deletion.
-    pub pairs: BTreeMap<&'static str, Option<cluster::state::Pair>>,
 }
 
 impl Model {
@@ -185,9 +183,6 @@ impl Model {
     }
 
     pub fn delete_tenant(&mut self, tenant: &str) {
-        if let Some(pair) = self.pairs.get_mut(tenant) {
-            *pair = None;
-        }
         let of_tenant = Vec::from_iter(self.deletions.iter().filter(|it| it.tenant == tenant));
         let gone = self.samples.iter().filter(|(sample, _)| {
             self.tenant_of(sample.owner) == Some(tenant)

@@ -89,7 +89,6 @@ impl Run {
         self.site.wait_until_ready()?;
         // Groups that a standby has kept may have been removed since, and a claim brings none.
         let state = self.site.state();
-        self.model.pairs.retain(|_, _| !is_claim);
         let groups = &mut self.model.rule_groups;
         groups.values_mut().for_each(|is_set| *is_set &= !is_claim);
         state

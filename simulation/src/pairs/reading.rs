@@ -8,13 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::state::PairKey;
 use http_body_util::Full;
 use hyper::Request;
 use proto::Labels;
 
+use super::WARM_MS;
 use super::script::{COUNTER, QUEUE, SCRAPE_MS, SHARDS, VERSIONS};
-use super::{TENANT, WARM_MS};
 use crate::client;
 use crate::history::{Question, ShownExemplars};
 use crate::host::{HTTP_PORT, Host};
@@ -27,15 +26,13 @@ use crate::world::clock::{EPOCH_MS, true_ms};
 const LIMIT: Duration = Duration::from_secs(10);
 /// The step of the queries.
 pub const STEP_MS: i64 = 2_000;
-/// Samples of a series are at most so far apart.
-pub const GAP_MS_MAX: i64 = SCRAPE_MS * 3 / 2;
-/// Between copies with and without a replica label, a query waits two intervals before it changes.
-pub const DOUBLED_AGE_MS_MAX: i64 = 2 * SCRAPE_MS + STEP_MS;
+/// A query waits for two intervals before it takes the other server.
+pub const AGE_MS_MAX: i64 = 2 * SCRAPE_MS + STEP_MS;
 
 /// The recording rules are in a group with alerts, so they wait only briefly.
 pub fn rules() -> String {
     let [age, rate] = [Query::Age, Query::Rate].map(Query::text);
-    let [age_max, doubled_max] = [GAP_MS_MAX, DOUBLED_AGE_MS_MAX].map(|ms| ms as f64 / 1000.0);
+    let age_max = AGE_MS_MAX as f64 / 1000.0;
     format!(
         "groups:
 - name: pairs
@@ -45,8 +42,6 @@ pub fn rules() -> String {
   - {{record: rate, expr: '{rate}'}}
   - {{alert: Scraped, expr: 'age <= {age_max}'}}
   - {{alert: Missed, expr: '{age} > {age_max}'}}
-  - {{alert: ScrapedLate, expr: 'age <= {doubled_max}'}}
-  - {{alert: MissedLate, expr: '{age} > {doubled_max}'}}
   - {{alert: Queued, expr: '{QUEUE} > 0'}}
 "
     )
@@ -65,15 +60,12 @@ pub enum Query {
     RecordedRate,
     Scraped,
     Missed,
-    /// The same two with the limit for a pair that is stored twice.
-    ScrapedLate,
-    MissedLate,
     /// Only for the target whose scrapes can fail.
     Queued,
 }
 
 impl Query {
-    pub const ALL: [Query; 11] = [
+    pub const ALL: [Query; 9] = [
         Query::Count,
         Query::Age,
         Query::Rate,
@@ -82,8 +74,6 @@ impl Query {
         Query::RecordedRate,
         Query::Scraped,
         Query::Missed,
-        Query::ScrapedLate,
-        Query::MissedLate,
         Query::Queued,
     ];
 
@@ -99,8 +89,6 @@ impl Query {
             Query::RecordedRate => "last_over_time(rate[10s])".to_owned(),
             Query::Scraped => "ALERTS{alertname='Scraped', alertstate='firing'}".to_owned(),
             Query::Missed => "ALERTS{alertname='Missed'}".to_owned(),
-            Query::ScrapedLate => "ALERTS{alertname='ScrapedLate', alertstate='firing'}".to_owned(),
-            Query::MissedLate => "ALERTS{alertname='MissedLate'}".to_owned(),
             Query::Queued => "ALERTS{alertname='Queued', alertstate='firing'}".to_owned(),
         }
     }
@@ -117,8 +105,6 @@ pub struct Stored {
     pub samples: BTreeMap<Labels, BTreeMap<i64, u64>>,
     pub exemplars: BTreeSet<(Labels, i64)>,
     pub graphs: BTreeMap<Query, Graph>,
-    /// Whether the cluster reports a server of the pair [`SHARDS`] as no twin.
-    pub shards_differ: bool,
 }
 
 pub async fn read(
@@ -136,9 +122,7 @@ pub async fn read(
 }
 
 async fn try_read(host: &Host, times: Range<i64>, trace: &SharedTrace) -> Option<Stored> {
-    let shards = host.running()?.cluster.servers_of(&PairKey::new(TENANT, SHARDS));
-    let shards_differ = shards.values().any(|seen| seen.differs(true_ms()));
-    let mut stored = Stored { times, shards_differ, ..Stored::default() };
+    let mut stored = Stored { times, ..Stored::default() };
     let question = Question::range(&host.name, Vec::new(), true_ms(), true_ms() - EPOCH_MS + 1);
     for series in read_store_api(&question, trace).await? {
         let samples = series.samples.iter().map(|(time_ms, bits)| (time_ms - EPOCH_MS, *bits));

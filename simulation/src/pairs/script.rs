@@ -9,15 +9,15 @@ use crate::workload::DELTAS;
 use crate::workload::value::{Origin, bits_of, histogram_bits_of};
 
 pub const SCRAPE_MS: i64 = 15_000;
-pub const REPLICA_LABEL: &str = "__replica__";
-pub const PAIRS: [&str; 2] = ["east", "west"];
+const REPLICA_LABEL: &str = "__replica__";
+const PAIRS: [&str; 2] = ["east", "west"];
 /// The pair that two shards pose as.
 pub const SHARDS: &str = "shards";
 pub const COUNTER: &str = "requests_total";
 pub const HISTOGRAM: &str = "latency";
 /// The metric whose series end.
 pub const VERSIONS: &str = "build_info";
-/// The target that also has the uneven series, and those outside the election.
+/// The target that also has the uneven series, and those outside the pair.
 pub const BUSY: &str = "east-0";
 /// A gauge of a job whose scrapes can fail.
 pub const QUEUE: &str = "queue_length";
@@ -27,6 +27,10 @@ const SLOW_EVERY: i64 = 4;
 const BRIEF_MS: i64 = SCRAPE_MS / 2;
 /// A target restarts with another version so often. Its counter goes on.
 const VERSION_MS: i64 = 47_000;
+/// Most versions of a target in a run.
+const VERSIONS_MAX: usize = 24;
+/// Most series of the other jobs, of no pair, and of rules.
+const OTHER_SERIES_MAX: usize = 16;
 /// A counter rises by so much in a millisecond. The remainder names the server.
 const STEP: i64 = 4;
 /// The increase of a counter in a second.
@@ -71,15 +75,22 @@ pub struct Scraper {
 }
 
 impl Script {
-    pub fn draw(random: &mut Random, limits_pairs: bool) -> Script {
+    pub fn draw(random: &mut Random) -> Script {
         Script {
             twins: random.pick([2, 2, 3]),
-            pairs: if limits_pairs { 2 } else { random.pick([1, 2]) },
+            pairs: random.pick([1, 2]),
             targets: random.pick([1, 2, 3]),
             are_agents: random.percent(50),
-            has_shards: !limits_pairs && random.percent(40),
-            has_brief_versions: !limits_pairs && random.percent(40),
+            has_shards: random.percent(40),
+            has_brief_versions: random.percent(40),
         }
+    }
+
+    /// More series than one server of each pair and the rules have in the longest run.
+    pub fn series_max(self) -> usize {
+        let targets = self.pairs * self.targets + 2 * usize::from(self.has_shards);
+        let brief = self.pairs * usize::from(self.has_brief_versions);
+        targets * (3 + VERSIONS_MAX) + brief * VERSIONS_MAX + OTHER_SERIES_MAX
     }
 
     /// The twins, and then the shards.
@@ -191,7 +202,6 @@ impl Target {
             kind: self.kind,
             series,
             sent: labels_of(&pairs),
-            server,
             time_ms: self.next_ms,
             bits,
             acked_ms: None,

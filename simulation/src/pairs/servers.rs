@@ -6,17 +6,16 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::{join_all, join3};
+use futures::future::{join, join_all};
 use http_body_util::Full;
 use hyper::Request;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::history::{History, Sample};
-use super::script::{HISTOGRAM, PAIRS, SCRAPE_MS, Scraper};
+use super::script::{HISTOGRAM, SCRAPE_MS, Scraper};
 use super::{TENANT, now_ms, tenant};
 use crate::Violation;
 use crate::client::{self, Answer};
-use crate::fleet::newest_state;
 use crate::host::{Host, WRITE_PORT};
 use crate::random::Random;
 use crate::run::clients::written_of;
@@ -31,8 +30,8 @@ const LIMIT: Duration = Duration::from_secs(5);
 const BATCH_MAX: usize = 12;
 /// Prometheus' `batch_send_deadline`.
 pub const LAG_MS_MAX: i64 = 5_000;
-/// Servers scrape and the terms are recorded so often.
-pub const TURN_MS: i64 = 120;
+/// Servers look for due scrapes so often.
+const TURN_MS: i64 = 120;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -112,7 +111,7 @@ impl Server {
         head.body(Full::new(body)).expect("a valid request")
     }
 
-    /// I2 and I31: a standby's request gets the response that an elected server's gets.
+    /// I2 and I31: each server's request is accepted in full.
     fn check(&self, entries: &[Entry], response: &Answer) -> Result<(), Violation> {
         if response.status / 100 != 2 {
             let text = String::from_utf8_lossy(&response.body);
@@ -148,8 +147,7 @@ impl Clients {
                 shards.push(self.run_shard(server, queue, Random::new(random.bits())));
             }
         }
-        let probes = PAIRS.map(|pair| self.probe_switches(pair, Random::new(random.bits())));
-        join3(self.scrape(&servers, random), join_all(shards), join_all(probes)).await;
+        join(self.scrape(&servers, random), join_all(shards)).await;
         Ok(())
     }
 
@@ -158,9 +156,6 @@ impl Clients {
             sleep_ms(TURN_MS).await;
             let mut history = self.history.borrow_mut();
             servers.iter().for_each(|server| server.scrape(&mut history, &mut random));
-            if let Some(state) = newest_state(&self.hosts) {
-                history.record_terms(&state, now_ms());
-            }
         }
     }
 
@@ -221,6 +216,6 @@ fn entries_of(batch: &[usize], samples: &[Sample]) -> Vec<Entry> {
     entries
 }
 
-pub async fn sleep_ms(length_ms: i64) {
+async fn sleep_ms(length_ms: i64) {
     tokio::time::sleep(Duration::from_millis(length_ms.unsigned_abs())).await;
 }

@@ -252,15 +252,20 @@ impl<S: Stage> Append<'_, S> {
             self.out.unknown.push(index);
             return None;
         };
+        let tenants = &self.shared.tenants;
+        let is_paid_for = self.stage.limits_series() && tenants.is_paid_for(&batch.tenant, labels);
         let room = match self.stage.limits_series() {
-            true => self.room_for(index, batch, labels)?,
+            true => self.room_for(index, batch, labels, is_paid_for)?,
             false => Room::default(),
         };
         let slot = self.partition.create(self.shared, &batch.tenant, id, labels);
         // The series counts for itself now.
         drop(room);
-        if batch.beyond_quota && !self.shared.tenants.counts_copy(&batch.tenant, labels) {
+        if is_paid_for || batch.beyond_quota && !tenants.counts_copy(&batch.tenant, labels) {
             self.partition.set_counted(slot, false, &self.shared.symbols.read());
+        }
+        if self.stage.limits_series() {
+            tenants.note_series(&batch.tenant, labels);
         }
         if self.stage.limits_series() && self.metric_limits(batch) != MetricLimits::NONE {
             let symbols = self.shared.symbols.read();
@@ -277,16 +282,23 @@ impl<S: Stage> Append<'_, S> {
     }
 
     /// Room for a new series. If there is none, the answer names the series.
-    fn room_for(&mut self, index: u32, batch: &SampleBatch, labels: &Labels) -> Option<Room> {
+    fn room_for(
+        &mut self,
+        index: u32,
+        batch: &SampleBatch,
+        labels: &Labels,
+        is_paid_for: bool,
+    ) -> Option<Room> {
         let has_quota = !batch.beyond_quota;
-        if has_quota && let Some(refusal) = self.metric_refusal(batch, labels) {
+        let needs_room = has_quota && !is_paid_for;
+        if needs_room && let Some(refusal) = self.metric_refusal(batch, labels) {
             self.out.over_quota.push(index);
             self.metric_refusals.push((index, refusal));
             return None;
         }
         let tenants = &self.shared.tenants;
         let memory = self.shared.memory.in_use();
-        let room = if has_quota { tenants.room(&batch.tenant) } else { Some(Room::default()) };
+        let room = if needs_room { tenants.room(&batch.tenant) } else { Some(Room::default()) };
         let has_numbers = (self.partition.series as usize) < BLOCKS_MAX
             && self.shared.symbols.read().len() < BLOCKS_MAX;
         let is_too_long = labels.as_bytes().len() > FRAME_LABEL_BYTES_MAX;

@@ -17,6 +17,11 @@ const SERIES_BYTES: u64 = 365;
 pub trait Quota: Debug + Send + Sync {
     /// Most series of a tenant in this head. Asked before each new series.
     fn series_max(&self, tenant: &TenantName) -> u64;
+    /// Whether the other server of its HA pair already counts in place of a new series. Then the
+    /// series needs no room, and does not count.
+    fn is_paid_for(&self, tenant: &TenantName, labels: &Labels) -> bool;
+    /// Called for each series that a write has created.
+    fn note_series(&self, tenant: &TenantName, labels: &Labels);
     /// What limits the series of a tenant's metrics in this head.
     fn metric_limits(&self, _tenant: &TenantName) -> MetricLimits {
         MetricLimits::NONE
@@ -176,6 +181,16 @@ impl TenantCounts {
         }
         series.change_counted(false);
         None
+    }
+
+    /// See [`Quota::is_paid_for`].
+    pub fn is_paid_for(&self, tenant: &TenantName, labels: &Labels) -> bool {
+        self.quota.get().is_some_and(|quota| quota.is_paid_for(tenant, labels))
+    }
+
+    /// See [`Quota::note_series`].
+    pub fn note_series(&self, tenant: &TenantName, labels: &Labels) {
+        self.quota.get().inspect(|quota| quota.note_series(tenant, labels));
     }
 
     /// See [`Quota::counts_copy`].

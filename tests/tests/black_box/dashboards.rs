@@ -24,7 +24,6 @@ write:
   tenants:
     a: {head_series_limit: 1000, ingestion_rate: 1000, request: {samples_limit: 2}}
     slow: {ingestion_rate: 1, ingestion_burst_size: 1}
-    pair: {accept_ha_samples: true}
     wide:
       max_global_series_per_metric: 1
       metric_relabel_configs: [{source_labels: [id], regex: '0', action: drop}]
@@ -259,8 +258,6 @@ fn work(node: &Node) -> Result<(), String> {
         Some("wide"),
         &Vec::from_iter(ids.map(|id| (id, vec![(now, 1.0)]))),
     )?;
-    let server = write::labels(&[("__name__", "m"), ("__replica__", "0"), ("cluster", "eu")]);
-    write::write(node.at.write, Some("pair"), &[(server, vec![(now, 1.0)])])?;
     ask(node, "slow").ok();
     let end_s = now / 1000;
     let graph = [("start", end_s - 60), ("end", end_s), ("step", 1)];
@@ -342,11 +339,7 @@ fn dashboards_and_alerts_ask_for_what_a_cluster_exposes() {
     let titles = ["Writes", "Disks that may go", "Nodes not ready", "Samples lost"];
     wait_for_color("green", &titles, &queries, prometheus);
     // These may appear only with the first evaluation, the first alert and the first election.
-    for metric in [
-        "granary_rule_evaluations_total",
-        "granary_alertmanager_failing_seconds",
-        "granary_tenant_pairs",
-    ] {
+    for metric in ["granary_rule_evaluations_total", "granary_alertmanager_failing_seconds"] {
         wait_for(metric, LIMIT, || {
             work(&cluster.nodes[0])?;
             let found = query::instant(prometheus, &format!("{metric}{{namespace!=''}}"), None)?;

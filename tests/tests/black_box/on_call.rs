@@ -2,7 +2,6 @@
 
 mod alerts;
 mod metrics;
-mod pairs;
 mod protocols;
 mod queries;
 mod relabeling;

@@ -2,6 +2,7 @@
 //! opens whole. `tests/released/README.md` describes the records.
 
 mod commands;
+mod elections;
 mod metrics;
 mod pairs;
 mod rolling;
@@ -43,6 +44,16 @@ fn read(path: &Path) -> String {
     let text = std::fs::read_to_string(path).unwrap_or_default();
     assert!(!text.is_empty(), "{} is missing or empty", path.display());
     text
+}
+
+/// Whether a recorded line has a name of `removed.txt`, which needs an upgrade step.
+fn is_removed(line: &str) -> bool {
+    let removed = read(&repository().join("tests/released/removed.txt"));
+    let Some(name) = removed.lines().find(|name| line.contains(name)) else { return false };
+    let changelog = read(&repository().join("CHANGELOG.md"));
+    let mut steps = changelog.split("\n##").filter(|part| part.starts_with("# Upgrade steps"));
+    assert!(steps.any(|steps| steps.contains(name)), "no upgrade step names {name}");
+    true
 }
 
 fn assert_none(what: &str, found: &[String]) {

@@ -45,7 +45,7 @@ fn every_flag_that_is_named_exists() {
         grpc-client-tls-ca grpc-client-tls-cert grpc-client-tls-key enable-feature \
         victoria-metrics prometheus thanos part set-file storage.tsdb.path diff \
         selector.relabel-config store.sd-files scrapes timings ignored on out hold short light \
-        scrape.timestamp-tolerance victoria-metrics-cluster before failovers \
+        scrape.timestamp-tolerance victoria-metrics-cluster before \
         storage.tsdb.retention.time nodes nightly logs ignore-daemonsets for timeout \
         ignore-not-found reuse-values image custom path check ignore-missing strip-components \
         no-overwrite-dir restart stop-timeout";

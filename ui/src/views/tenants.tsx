@@ -1,14 +1,13 @@
-/** The view of tenants: use against limits, stored bytes, refusals, and HA pairs. */
+/** The view of tenants: use against limits, stored bytes and refusals. */
 
 import { getJson } from '../api';
 import { change, href, param } from './address';
 import { ago, count, plural, size, sum } from './figures';
-import { Pairs } from './pairs';
 import { Choice, chosen, firstRow, Frame, Grid, Meter, Missing } from './parts';
 import { Onward, Pager, Search, Tile, toneOf, type Coverage } from './parts';
 import { type Poll, usePoll } from './poll';
 import { bytesOf, type Stored, Trend, TREND_DAYS, useStored } from './stored';
-import { fullness, NEAR, refusalsOf, severity, urgency, type Refusal, type Usage } from './usage';
+import { fullness, NEAR, severity, urgency, type Refusal, type Usage } from './usage';
 import type { NodeLoad, Placement } from './usage';
 
 const REFRESH_MS = 10_000;
@@ -147,7 +146,6 @@ function List(props: { answer: Answer; stored: Poll<Stored> }) {
         {found.length === 0 && <p class="nothing">No matching tenant has written recently.</p>}
         <Pager total={found.length} rows={ROWS} />
       </section>
-      <Pairs tenant={param('tenant')} matching={new Set(found.map((usage) => usage.tenant))} />
       <Loads all={answer.node_loads ?? []} />
     </>
   );
@@ -195,7 +193,7 @@ function Row(props: { usage: Usage; stored?: Stored; nowMs: number; isAlone: boo
   const { usage, stored, nowMs } = props;
   const { tenant, limits } = usage;
   const own = href('tenants', { tenant });
-  const refusals = refusalsOf(usage).sort((a, b) => severity(b, nowMs) - severity(a, nowMs));
+  const refusals = [...usage.refusals].sort((a, b) => severity(b, nowMs) - severity(a, nowMs));
   const shown = props.isAlone ? refusals : refusals.slice(0, REFUSALS_SHOWN);
   return (
     <tbody>

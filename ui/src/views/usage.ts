@@ -45,11 +45,6 @@ export interface Usage {
   refusals: Refusal[];
 }
 
-/** Leaves out that both servers of an HA pair were stored, which has refused nothing. */
-export function refusalsOf(usage: Usage): Refusal[] {
-  return usage.refusals.filter((refusal) => refusal.kind !== 'doubled');
-}
-
 /** 3 while the sender loses samples, 2 for other recent refusals, 1 for past ones. */
 export function severity(refusal: Refusal, nowMs: number): number {
   if (nowMs - refusal.last_ms > RECENT_MS) return 1;
@@ -65,6 +60,6 @@ export function fullness(usage: Usage): number {
 /** The greater, the worse: recent refusals, near a limit, past refusals, and then by fullness. */
 export function urgency(usage: Usage, nowMs: number): number {
   const share = Math.min(1, fullness(usage));
-  const worst = Math.max(0, ...refusalsOf(usage).map((refusal) => severity(refusal, nowMs)));
+  const worst = Math.max(0, ...usage.refusals.map((refusal) => severity(refusal, nowMs)));
   return Math.max(worst, share >= NEAR ? 1.5 : 0) + share / 4;
 }

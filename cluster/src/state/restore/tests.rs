@@ -4,8 +4,8 @@ use proto::{Incarnation, NodeId};
 
 use super::*;
 use crate::state::{
-    Change, Command, DeletionChange, ForeignTenant, Gap, HashringSpec, PairChange, PairTerm,
-    REPLICATION_FACTOR_MAX, Registration, Role, VERSION,
+    Change, Command, DeletionChange, ForeignTenant, Gap, HashringSpec, REPLICATION_FACTOR_MAX,
+    Registration, Role, VERSION,
 };
 
 const LOST: Times = Times { from_ms: 100, to_ms: 900 };
@@ -138,10 +138,10 @@ fn a_rollback_ends_a_deletion_that_has_ended_since_and_repeats_a_later_one() {
 
 #[test]
 fn a_rollback_forgets_the_pairs_of_a_tenant_that_was_deleted_since() {
+    use crate::state::pairs::tests::{begin, key};
     let mut old = cluster(&["default"]);
     for tenant in ["gone", "kept"] {
-        let begin = PairChange::Begin { term: PairTerm::default(), pairs_max: 1 };
-        assert_eq!(old.change_pair(&PairKey::new(tenant, "eu"), &begin), Answer::Done);
+        assert_eq!(begin(&mut old, &key(tenant, "eu"), "0"), Answer::Done);
     }
     let mut newer = old.clone();
     let number = begin_deletion(&mut newer, "gone", 10);
@@ -149,7 +149,7 @@ fn a_rollback_forgets_the_pairs_of_a_tenant_that_was_deleted_since() {
     end_deletion(&mut newer, number, 30);
 
     restore(&mut old, &Restore::Rollback(1), &newer.backup());
-    assert_eq!(Vec::from_iter(old.pairs().keys().map(PairKey::tenant)), ["kept"]);
+    assert_eq!(Vec::from_iter(old.elected_until_ms().into_keys()), ["kept"]);
 }
 
 #[test]

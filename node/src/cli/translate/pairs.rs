@@ -16,13 +16,13 @@ const ACCEPT: &str = "accept_ha_samples";
 const CLUSTER: &str = "ha_cluster_label";
 const REPLICA: &str = "ha_replica_label";
 /// They have the same names here.
-pub(super) const PAIR_KEYS: [&str; 4] = [ACCEPT, CLUSTER, REPLICA, "ha_max_clusters"];
+pub(super) const PAIR_KEYS: [&str; 3] = [ACCEPT, CLUSTER, REPLICA];
 
 const NO_TRACKER: &str = "it has no effect there, because distributor.ha_tracker.enable_ha_tracker \
     is false";
 const TRACKER_UNKNOWN: &str = "accept_ha_samples is carried over, but the file does not show whether \
-    the HA tracker is enabled. If it is not, remove that key to go on storing both servers";
-const NOT_ACCEPTED: &str = "no tenant has accept_ha_samples, so both servers of a pair are stored. \
+    the HA tracker is enabled. If it is not, remove that key, so that limits count both servers";
+const NOT_ACCEPTED: &str = "no tenant has accept_ha_samples, so limits count both servers of a pair. \
     If a flag enables the HA tracker for all tenants, add that key to write.default";
 
 /// What the translated keys need beside the limits file.
@@ -47,16 +47,12 @@ pub(super) fn entry_for(
         Some(text) if key == ACCEPT => {
             switch(text).map(Value::from).map_err(|why| format!("{value} {why}"))
         }
-        Some(text) if [CLUSTER, REPLICA].contains(&key) => Ok(json!(text)),
-        Some(text) => match text.replace('_', "").parse::<i64>() {
-            Ok(count) => Ok(json!(count.max(0))),
-            Err(_) => Err(format!("{value} is no whole number; the default applies")),
-        },
+        Some(text) => Ok(json!(text)),
     };
     Some(value.map(|value| ("write", key, value)))
 }
 
-/// Checks the keys of each tenant together, and switches the election off where a node would refuse
+/// Checks the keys of each tenant together, and switches `accept_ha_samples` off where a node would refuse
 /// them.
 pub(super) fn review(all: &mut Entries, found: &Overrides) -> Review {
     let defaults = Config::default().query.replica_labels.clone();
@@ -88,8 +84,8 @@ pub(super) fn review(all: &mut Entries, found: &Overrides) -> Review {
             let (rules, _) = relabeling(keys, &found.limits);
             review.warnings.extend(rules.iter().filter(|it| removes(it, &cluster)).map(|rule| {
                 format!(
-                    "{whose}: the rule {rule} drops or replaces the label {cluster}. granary elects \
-                     after relabeling, so it needs that label: remove the rule, or use another \
+                    "{whose}: the rule {rule} drops or replaces the label {cluster}. Limits count \
+                     after relabeling, so they need that label: remove the rule, or use another \
                      {CLUSTER}"
                 )
             }));
@@ -160,7 +156,7 @@ mod tests {
         });
         let limits = Limits::fixed(&found.limits).unwrap().deduplicating(&labels).unwrap();
         let own = limits.of_pairs(&TenantName::new(tenant).unwrap())?;
-        Some(format!("{} {} {}", own.cluster_label, own.replica_label, own.pairs_max))
+        Some(format!("{} {}", own.cluster_label, own.replica_label))
     }
 
     #[test]
@@ -169,9 +165,10 @@ mod tests {
                     a: {ha_cluster_label: 1.0, ha_replica_label: replica}\n  \
                     b: {accept_ha_samples: false, ha_replica_label: unused}";
         let found = translate(&format!("{TRACKER}{text}"), 2).unwrap();
-        assert_eq!(settings_of(&found, "a").unwrap(), "1.0 replica 10");
+        assert_eq!(settings_of(&found, "a").unwrap(), "1.0 replica");
         assert_eq!(settings_of(&found, "b"), None);
-        assert_eq!(settings_of(&found, "c").unwrap(), "cluster __replica__ 10");
+        assert_eq!(settings_of(&found, "c").unwrap(), "cluster __replica__");
+        assert!(found.left_out[0].starts_with("limits.ha_max_clusters: "), "{:?}", found.left_out);
         assert!(found.flags.ends_with("prometheus_replica,__replica__,replica"), "{}", found.flags);
         assert!(found.warnings.len() == 1 && found.warnings[0].contains("refuses this file"));
     }
@@ -182,7 +179,7 @@ mod tests {
         let embedded = format!("mimir: {{config: {disabled:?}}}\n");
         let overridden =
             format!("mimir: {{config: {disabled:?}, structuredConfig: {{{TRACKER}}}}}\n");
-        for (tracker, is_elected, said) in [
+        for (tracker, is_on, said) in [
             (TRACKER, true, ""),
             (&overridden, true, ""),
             ("distributor: {replicas: 3}\n", true, "does not show"),
@@ -192,7 +189,7 @@ mod tests {
         ] {
             let text = format!("{tracker}overrides: {{a: {{accept_ha_samples: true}}}}");
             let found = translate(&text, 2).unwrap();
-            assert_eq!(settings_of(&found, "a").is_some(), is_elected, "{text}");
+            assert_eq!(settings_of(&found, "a").is_some(), is_on, "{text}");
             assert!((found.warnings.concat() + &found.left_out.concat()).contains(said), "{text}");
             assert_eq!(found.warnings.is_empty(), said != "does not show", "{text}");
         }
@@ -201,21 +198,21 @@ mod tests {
     }
 
     #[test]
-    fn labels_that_a_node_would_refuse_switch_the_election_off() {
+    fn labels_that_a_node_would_refuse_switch_the_key_off() {
         let text = "limits: {accept_ha_samples: true, ha_cluster_label: __replica__}\n\
                     overrides: {a: {ha_cluster_label: site}, b: {ha_cluster_label: prometheus_replica}}";
         let found = translate(text, 2).unwrap();
-        let elected = ["a", "b", "c"].map(|tenant| settings_of(&found, tenant).is_some());
-        assert_eq!(elected, [true, false, false]);
+        let accepted = ["a", "b", "c"].map(|tenant| settings_of(&found, tenant).is_some());
+        assert_eq!(accepted, [true, false, false]);
         assert!(found.left_out[0].starts_with("limits.accept_ha_samples: ha_cluster_label and"));
     }
 
     #[test]
     fn rules_that_drop_one_of_the_labels_are_named() {
         for (keys, said) in [
-            ("drop_labels: [cluster]", "elects after relabeling"),
-            ("metric_relabel_configs: [{action: labelkeep, regex: job}]", "elects after"),
-            ("metric_relabel_configs: [{target_label: cluster, replacement: ''}]", "elects after"),
+            ("drop_labels: [cluster]", "count after relabeling"),
+            ("metric_relabel_configs: [{action: labelkeep, regex: job}]", "count after"),
+            ("metric_relabel_configs: [{target_label: cluster, replacement: ''}]", "count after"),
             ("drop_labels: [__replica__]", "an HA pair apart"),
             ("drop_labels: [cluster], ha_cluster_label: site", ""),
             ("metric_relabel_configs: [{source_labels: [cluster], regex: x, action: drop}]", ""),
@@ -223,7 +220,7 @@ mod tests {
             let text = format!("{TRACKER}overrides: {{a: {{accept_ha_samples: true, {keys}}}}}");
             let found = translate(&text, 2).unwrap();
             assert!((found.warnings.concat() + &found.left_out.concat()).contains(said), "{keys}");
-            assert_eq!(found.warnings.is_empty(), !said.starts_with("elects"), "{keys}");
+            assert_eq!(found.warnings.is_empty(), !said.starts_with("count"), "{keys}");
         }
     }
 }

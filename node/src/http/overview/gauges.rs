@@ -45,6 +45,5 @@ impl OverviewEdge {
         let mut limited = reporter.head.limited_metrics();
         limited.sort_by_key(|metric| Reverse(metric.series));
         reporter.metrics.set_limited_metrics(limited);
-        self.refresh_pair_gauges();
     }
 }

@@ -97,7 +97,6 @@ impl QueryApi {
         options.stats = response.stats.is_some();
         options.uses_cache =
             matches!(times, QueryTimes::Range { .. }) && !params.flag("nocache", false)?;
-        self.querier.await_switches(&mut options, Some((params.query(), times))).await;
         let running = self.querier.admit(options).await?;
         let slot = running.slot().clone();
         let knows_chunks = request.version() >= Version::HTTP_11;

@@ -61,7 +61,6 @@ impl QueryApi {
             return Err(ApiError::unsupported("the Content-Encoding of remote read is snappy"));
         }
         let sent = read_body(payload).await?;
-        self.querier.await_switches(&mut options, None).await;
         let running = self.querier.admit(options).await?;
         let read = running.compute(move || decode_remote_read(&sent)).await?.map_err(refused)?;
         let mut body = Vec::new();

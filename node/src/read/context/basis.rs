@@ -79,8 +79,8 @@ fn digest_of(state: Option<&ClusterState>, scope: &TenantScope) -> u64 {
     }
     state.cutoffs_hash(is_read).hash(&mut hasher);
     state.unsettled_cutoffs(is_read).for_each(|(tenant, _)| tenant.hash(&mut hasher));
-    // Rates allow for a failover only in a tenant that elects.
-    let electing = state.pairs().keys().map(|pair| pair.tenant()).filter(|it| is_read(it));
-    BTreeSet::from_iter(electing).hash(&mut hasher);
+    // Rates allow for the failovers of an election.
+    let elected = state.elected_until_ms().into_iter().filter(|(tenant, _)| is_read(tenant));
+    elected.for_each(|it| it.hash(&mut hasher));
     hasher.finish()
 }

@@ -58,8 +58,6 @@ pub(crate) enum Notice {
     ShardsMerged { label: String, values: [String; 2] },
     /// A counter would show a false reset or jump where an export changes its server.
     ServersDisagree { series: String },
-    /// The standby of an HA pair has taken over, and its kept requests are being stored.
-    Switching,
     /// Series differ only in this label, which the blocks of another system add.
     SplitByLabel { label: String },
     /// The same for a sent tenant label that names the series' own tenant.
@@ -144,8 +142,6 @@ fn effects(notice: &Notice) -> [NoticeEffect; 10] {
         OwnNameMerged { agrees: false, .. } |
         ShardsMerged { .. } =>      [Fail, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
         NotRestored { .. } =>       [Fail, Fail, Warn, Warn, Warn, Fail, Fail, Warn, Fail, No],
-        // The ruler waits for a switch itself. Federation sends each sample with its time.
-        Switching =>                [Fail, Fail, No,   Warn, Warn, Fail, No,   Warn, Fail, No],
         // The operator has asked for a shorter retention.
         PendingCutoff { .. } =>     [Warn, Fix,  Fix,  Fix,  Fix,  Fix,  Fix,  Warn, Fix,  Fix],
         BlocksCutOff { .. } =>      [Warn, Fail, Fail, Warn, Warn, Fail, No,   Warn, Fail, No],
@@ -267,10 +263,6 @@ impl fmt::Display for Notice {
             Notice::ServersDisagree { series } => write!(
                 f,
                 "rates would be wrong, because two senders disagree on the counter {series}"
-            ),
-            Notice::Switching => f.write_str(
-                "the newest samples may be missing: an HA pair is changing its elected server; try \
-                 again in a few seconds",
             ),
             Notice::SplitByLabel { label } => write!(
                 f,

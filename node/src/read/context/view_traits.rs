@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::state::Effect;
 use cluster::{Domains, Loss};
@@ -139,11 +138,6 @@ pub trait Views: Send + Sync {
     }
     /// Whether the cluster has listed imported or adopted blocks of these times.
     fn has_imports(&self, _times: TimeRange) -> bool {
-        false
-    }
-    /// Whether an HA pair of the selected tenants has been changing its elected server `within`
-    /// this time, which can affect a read that ends at `end_ms`.
-    fn is_switching(&self, _tenants: &[Matcher], _end_ms: i64, _within: Duration) -> bool {
         false
     }
     /// Why the default evaluation time of a query ("now") may be wrong.

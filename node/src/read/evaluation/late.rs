@@ -15,11 +15,8 @@ use proto::{Labels, is_stale};
 use query::{Aggregate, Columns, Interner, PairId, Plan, Selected, SourceError};
 use serde::{Deserialize, Serialize};
 
-use self::interruptions::Interruptions;
-pub(crate) use self::interruptions::{Interruption, ScrapeOutcomes};
 use self::senders::{SenderKeys, Senders};
 
-mod interruptions;
 mod senders;
 #[cfg(test)]
 mod tests;
@@ -90,8 +87,6 @@ pub(crate) struct Punctuality {
     pub outages: BTreeMap<u64, Range<i64>>,
     /// Alerts on these series keep their state.
     pub late: Option<Late>,
-    /// The series that may lack only a failed scrape.
-    pub interruptions: Vec<Interruption>,
     /// The number of recent values up to the query's time. It grows while a backlog arrives.
     pub values: usize,
     /// The latest time in the last minute at which a series lacks a sample but has later ones.
@@ -140,7 +135,6 @@ pub(crate) struct Evidence {
     /// The labels shared by the overdue series beyond [`NAMED_MAX`].
     unnamed: Option<BTreeMap<String, String>>,
     senders: Senders,
-    interruptions: Interruptions,
     returned: BTreeMap<u64, Option<i64>>,
     outages: BTreeMap<u64, Range<i64>>,
     is_partial: bool,
@@ -166,19 +160,15 @@ impl Evidence {
             return Ok(());
         }
         let names = selected.dictionary.lock();
-        each_series(plan, selected, rule.time_ms, |labels, columns, end_ms, range_ms| {
+        each_series(plan, selected, rule.time_ms, |labels, columns, end_ms| {
             self.add_series(labels, &names, columns, end_ms, rule);
-            if end_ms == rule.time_ms {
-                let pairs = labels.iter().map(|pair| names.pair(*pair));
-                self.interruptions.add(pairs, columns, end_ms, range_ms);
-            }
         })?;
         // Any series of a piece may matter for a later one.
         let first_due_ms = self.silent.iter().map(|series| series.due_ms).min();
         let Some(from_ms) = plan.is_piece().then_some(i64::MIN).or(first_due_ms) else {
             return Ok(());
         };
-        each_series(plan, selected, rule.time_ms, |labels, columns, _, _| {
+        each_series(plan, selected, rule.time_ms, |labels, columns, _| {
             if columns.timestamps.last() >= Some(&from_ms) {
                 let sender = SenderKeys::of(labels, &names, self.tenant_label.as_deref());
                 if plan.is_piece() {
@@ -261,7 +251,6 @@ impl Evidence {
         self.has_gap |= other.has_gap;
         self.ended_ms = self.ended_ms.max(other.ended_ms);
         self.senders.merge(other.senders);
-        self.interruptions.merge(other.interruptions);
         if let Some(labels) = &other.unnamed {
             keep_shared(&mut self.unnamed, labels.iter().map(|(name, value)| (&**name, &**value)));
         }
@@ -291,7 +280,6 @@ impl Evidence {
             metrics,
             mut silent,
             senders,
-            interruptions,
             returned,
             outages,
             is_partial,
@@ -310,7 +298,6 @@ impl Evidence {
             returned,
             outages,
             late,
-            interruptions: interruptions.into_vec(),
             values,
             gap_ms,
             has_gap,
@@ -349,7 +336,7 @@ fn each_series<'s>(
     plan: &Plan,
     selected: &'s Selected,
     time_ms: i64,
-    mut visit: impl FnMut(&'s [PairId], &Columns, i64, i64),
+    mut visit: impl FnMut(&'s [PairId], &Columns, i64),
 ) -> Result<(), SourceError> {
     let mut columns = Columns::default();
     for (request, set) in plan.requests().iter().zip(&selected.sets) {
@@ -359,7 +346,7 @@ fn each_series<'s>(
         for (batch, index) in set.batches.iter().flat_map(|b| (0..b.len()).map(move |at| (b, at))) {
             columns.clear();
             batch.read(index, around.0, around.1, Aggregate::Average, &mut columns)?;
-            visit(batch.labels(index), &columns, end_ms, request.range_ms);
+            visit(batch.labels(index), &columns, end_ms);
         }
     }
     Ok(())

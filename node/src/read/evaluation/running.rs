@@ -224,7 +224,7 @@ impl RunningQuery<'_> {
         let why = request.refusal(notice.to_string());
         Err(self.counted(match notice {
             // A later attempt succeeds.
-            Notice::Switching | Notice::NotRestored { .. } => ReadError::Unavailable(why).into(),
+            Notice::NotRestored { .. } => ReadError::Unavailable(why).into(),
             _ => QuerierError::Inexact(why),
         }))
     }

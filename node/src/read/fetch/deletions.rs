@@ -290,14 +290,14 @@ mod tests {
         let staged = Staged { tenant: TenantName::new("a").unwrap(), tombstones };
         let context = context_with(|it| it.staged = Some(staged));
         let mut inner = FakeStage::default();
-        inner.notices.push(Notice::Switching);
+        inner.notices.push(Notice::OnlyMeans);
         inner.replica.add("a", &[("__name__", "gone"), ("job", "x")], &[(5, 1.0)]);
         inner.replica.add("a", &[("__name__", "cut"), ("job", "x")], &[(5, 1.0), (15, 1.0)]);
         let stage = WithoutDeleted(inner);
         for (end_ms, labels_only) in [(10, false), (10, true), (20, false), (20, true)] {
             let of = Selection { end_ms, labels_only, ..selection(r#"{job="x"}"#) };
             let fetched = stage.series(&context, &of).await.unwrap();
-            assert_eq!(fetched.notices, [Notice::Switching]);
+            assert_eq!(fetched.notices, [Notice::OnlyMeans]);
             assert_eq!(labels_in(fetched), [r#"cut{job="x"}"#][..usize::from(end_ms > 10)]);
             let names = stage.strings(&context, "__name__", &of).await.unwrap().parts;
             assert_eq!(Vec::from_iter(names.iter().flatten()), ["cut"][..usize::from(end_ms > 10)]);

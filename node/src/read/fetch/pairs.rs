@@ -1,12 +1,11 @@
-//! Makes sure that the merge gets enough samples of an HA pair, and warns of a failover.
+//! Makes sure that the merge gets enough samples of an HA pair.
 
 use async_trait::async_trait;
 use storage::Selection;
-use tokio::time::Instant;
 
 use super::{SeriesResult, Stage, StringsResult};
+use crate::read::context::ReadContext;
 use crate::read::context::replica_labels::have_several_servers;
-use crate::read::context::{Notice, ReadContext};
 
 pub(crate) struct HaPairs<S> {
     /// How much time the rule for HA pairs needs before a selection, and after it.
@@ -17,7 +16,6 @@ pub(crate) struct HaPairs<S> {
 #[async_trait]
 impl<S: Stage> Stage for HaPairs<S> {
     async fn series(&self, context: &ReadContext, selection: &Selection) -> SeriesResult {
-        let began = Instant::now();
         let rules = &context.request.labels;
         let mut wide = Selection { latest_only: false, ..selection.clone() };
         if !rules.replica_labels.is_empty() {
@@ -31,11 +29,6 @@ impl<S: Stage> Stage for HaPairs<S> {
             drop(fetched);
             fetched = self.inner.series(context, &wide).await?;
         }
-        let Selection { tenants, end_ms, labels_only, exemplars, .. } = selection;
-        let views = &context.sources.views;
-        if !labels_only && !exemplars && views.is_switching(tenants, *end_ms, began.elapsed()) {
-            fetched.notices.push(Notice::Switching);
-        }
         Ok(fetched)
     }
 
@@ -48,6 +41,21 @@ impl<S: Stage> Stage for HaPairs<S> {
 mod tests {
     use super::*;
     use crate::read::fetch::fakes::{FakeStage, context_with, selection};
+
+    #[tokio::test]
+    async fn a_series_with_its_own_tenants_label_counts_as_another_server() {
+        let context = context_with(|it| {
+            it.labels.tenant_label = "team".to_owned();
+            it.labels.hides_tenant = true;
+        });
+        let mut inner = FakeStage::default();
+        for tenant in ["", "a"] {
+            inner.replica.add("a", &[("__name__", "up"), ("team", tenant)], &[(1, 1.0)]);
+        }
+        let stage = HaPairs { margins_ms: [5, 0], inner };
+        stage.series(&context, &Selection { latest_only: true, ..selection("up") }).await.unwrap();
+        assert!(!stage.inner.asked()[1].latest_only);
+    }
 
     #[tokio::test]
     async fn only_the_latest_samples_of_two_servers_are_read_again_in_full() {

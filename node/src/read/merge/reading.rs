@@ -72,12 +72,17 @@ impl MergedSeries {
         columns: &mut Columns,
     ) -> Result<Vec<Substitute>, ReadError> {
         let first = self.series[index].first;
-        let elects = ranges.interpolates
-            && !self.server_of(first).is_labeled()
-            && self.electing.contains(self.group(first).tenant().as_str());
-        if (elects || self.has_several_servers(index)) && self.is_comparable(index) {
+        let elected_until_ms = self.elected_until_ms.get(self.group(first).tenant().as_str());
+        let elected_until_ms = elected_until_ms.copied().filter(|until_ms| {
+            ranges.interpolates
+                && ranges.at(0).start() < until_ms
+                && !self.server_of(first).is_labeled()
+        });
+        if (elected_until_ms.is_some() || self.has_several_servers(index))
+            && self.is_comparable(index)
+        {
             let servers = self.raw_servers(index);
-            return read_by_range(&servers, elects, wanted, ranges, &self.slot, columns);
+            return read_by_range(&servers, elected_until_ms, wanted, ranges, &self.slot, columns);
         }
         let reading = if ranges.interpolates { ReadPurpose::Rate } else { ReadPurpose::Range };
         self.read_for(index, wanted, reading, Joining::default(), columns)?;

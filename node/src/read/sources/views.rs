@@ -2,15 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster::state::{Effect, LostDisk};
 use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState, WallClock};
 use proto::{Matcher, NodeId, TenantName};
 use storage::erase::TenantTombstones;
 
-use super::switches;
-use crate::config::millis;
 use crate::read::context::{ReadView, RingReplicas, TenantView, TimeRange, Views};
 
 /// How long after its loss a node may have acknowledged writes, with a margin; milliseconds.
@@ -142,17 +139,6 @@ impl Views for ClusterViews {
         let imports = self.0.state().imports();
         imports
             .is_some_and(|it| it.times.from_ms <= times.end_ms && it.times.to_ms >= times.start_ms)
-    }
-
-    fn is_switching(&self, tenants: &[Matcher], end_ms: i64, within: Duration) -> bool {
-        let Some(now_ms) = self.0.lease().cluster_time_ms() else { return false };
-        let since_ms = now_ms - millis(within);
-        self.0.state().pairs().iter().any(|(key, pair)| {
-            switches::may_affect(pair, end_ms, now_ms)
-                && tenants.iter().all(|matcher| matcher.matches(key.tenant()))
-                && since_ms < switches::settles_ms(pair, &self.0.servers_of(key), now_ms)
-                && !journal::planted!("queries-ignore-switches")
-        })
     }
 
     fn is_drained(&self) -> bool {

@@ -50,21 +50,25 @@ struct PairNode(Querier);
 impl PairNode {
     /// Its chunks are short, so that a read gets hardly more than it selects.
     fn with(stored: &Stored, elects: bool) -> PairNode {
+        PairNode::elected_until(stored, elects.then_some(i64::MAX))
+    }
+
+    fn elected_until(stored: &Stored, ended_ms: Option<i64>) -> PairNode {
         let mut replica = FakeReplica::default();
         for ((labels, server), samples) in stored {
             let mut labels = Vec::from_iter(labels.iter().map(|(name, value)| (*name, &**value)));
             labels.push(("replica", server));
             samples.chunks(6).for_each(|chunk| replica.add("t", &labels, chunk));
         }
-        PairNode::of(replica, elects)
+        PairNode::of(replica, ended_ms)
     }
 
-    fn of(replica: FakeReplica, elects: bool) -> PairNode {
+    fn of(replica: FakeReplica, ended_ms: Option<i64>) -> PairNode {
         let mut sources = sources(1, 1, vec![(1, replica)]);
         let mut state = json!(ClusterState::default());
-        if elects {
-            let term = cluster::state::PairTerm::default();
-            let pair = json!({"current": term, "earlier": [], "switches": 0, "closing": null});
+        if let Some(ended_ms) = ended_ms {
+            let term = json!({"server": "a", "from_ms": 0, "began_ms": 0});
+            let pair = json!({"current": term, "earlier": [], "switches": 0, "ended_ms": ended_ms});
             state["pairs"] = json!({"all": {"t/pair": pair}, "revision": 1});
         }
         let state = Arc::new(serde_json::from_value(state).unwrap());

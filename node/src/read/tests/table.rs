@@ -75,7 +75,6 @@ fn row(condition: Condition) -> [Cell; Route::ALL.len()] {
         // Only samples show these three.
         ShardsAgree =>        [W, W, W, F,  W, W,   W, F, F, W, F,   O, O, O, O, O, O, O, O],
         ShardsMerged =>       [F, F, W, F,  W, W,   W, F, F, W, F,   O, O, O, O, O, O, O, O],
-        Switching =>          [F, F, W, F,  O, W,   W, F, O, W, F,   O, O, O, O, O, O, O, O],
         ServersDisagree =>    [O, O, O, O,  O, O,   W, O, O, O, O,   O, O, O, O, O, O, O, O],
         SplitByLabel =>       [W, W, W, W,  W, W,   O, O, O, W, O,   W, W, W, W, W, W, W, O],
         SplitByTenant =>      [W, W, W, W,  O, O,   O, O, O, W, O,   W, W, W, W, W, W, W, O],
@@ -135,7 +134,6 @@ fn condition_of(notice: &Notice) -> Condition {
         Notice::OwnNameMerged { agrees: true, .. } => Condition::ShardsAgree,
         Notice::OwnNameMerged { agrees: false, .. } => Condition::ShardsMerged,
         Notice::ServersDisagree { .. } => Condition::ServersDisagree,
-        Notice::Switching => Condition::Switching,
         Notice::SplitByLabel { .. } => Condition::SplitByLabel,
         Notice::SplitByTenant { .. } => Condition::SplitByTenant,
         Notice::NotRestored { .. } => Condition::NotRestored,

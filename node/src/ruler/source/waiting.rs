@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use cluster::state::PairKey;
-use proto::TenantName;
 use rules::Answer;
 use tokio::time::sleep;
 
@@ -11,7 +9,6 @@ use super::{Met, Obstacle, TenantSource, answer_of, only};
 use crate::config::millis;
 use crate::read::late::Punctuality;
 use crate::ruler::schedule::Patience;
-use crate::ruler::switches;
 use crate::ruler::waits::{Decision, Terms};
 
 /// Least and most time between two looks at late series, milliseconds.
@@ -59,9 +56,6 @@ impl TenantSource<'_> {
                 sleep(WRITE_TIME.saturating_sub(began.elapsed())).await;
                 continue;
             }
-            // A standby's samples that are stored with their label turn an overdue one into a gap.
-            let lacking_ms = found.1.due_ms().max(found.1.gap_ms);
-            let terms = Terms { settles_ms: self.settles_ms(lacking_ms, now_ms), ..terms };
             let decision = self.met.lock().wait.decide(&found.1, terms, read_ms..now_ms);
             let left_ms = match decision {
                 Decision::Use => {
@@ -109,26 +103,7 @@ impl TenantSource<'_> {
             wait_ms: self.ruler.wait_ms(self.definition),
             silence_wait_ms: self.ruler.silence_wait_ms(self.definition, at),
             backlog_wait_ms: if self.is_background { millis(config.record_wait) } else { 0 },
-            settles_ms: 0,
             recorded: &self.definition.recorded,
-        }
-    }
-
-    /// When the HA pairs of the tenants that it reads have finished their switches.
-    fn settles_ms(&self, due_ms: Option<i64>, now_ms: i64) -> i64 {
-        let cluster = &self.ruler.cluster;
-        let state = cluster.state();
-        let pairs = state.pairs().iter().filter(|(key, _)| self.reads_pair(key));
-        let each = pairs.map(|(key, pair)| {
-            switches::settles_ms(pair, &cluster.servers_of(key), due_ms, now_ms)
-        });
-        each.max().unwrap_or(0)
-    }
-
-    pub(super) fn reads_pair(&self, key: &PairKey) -> bool {
-        match &self.sources {
-            Ok(Some((scope, _))) => TenantName::new(key.tenant()).is_ok_and(|it| scope.has(&it)),
-            _ => key.tenant() == self.definition.tenant.as_str(),
         }
     }
 

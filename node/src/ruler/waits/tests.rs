@@ -3,7 +3,6 @@
 use super::*;
 
 const ALERT: Terms<'static> = Terms {
-    settles_ms: 0,
     time_ms: 0,
     patience: Patience::Usual,
     wait_ms: 10_000,
@@ -87,17 +86,6 @@ fn a_sender_that_returns_without_a_backlog_ends_the_silence() {
     decide(1_400, 1_400, 1_400);
     let found = [1_410, 1_460].map(|now| decide(1_010, 1_000, now));
     assert_eq!(found, [Decision::Wait(50_000), Decision::Use]);
-}
-
-#[test]
-fn a_rule_waits_for_the_last_shard_of_an_elected_server_that_returns_before_a_switch() {
-    let mut wait = Wait::default();
-    let mut decide = |settles_ms: i64, now: i64| {
-        let terms = Terms { time_ms: 1_010_000, settles_ms, ..ALERT };
-        wait.decide(&found(1_010, &[1_000, now]), terms, now * 1000..now * 1000)
-    };
-    let found = [decide(1_033_000, 1_030), decide(0, 1_031), decide(0, 1_043)];
-    assert_eq!(found, [Decision::Wait(3_000), Decision::Wait(12_000), Decision::Use]);
 }
 
 #[test]

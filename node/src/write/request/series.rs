@@ -37,68 +37,6 @@ pub struct SeriesWriter<'a> {
     parsed: Option<Option<Labels>>,
     /// Set if the series is only counted.
     skipped: Option<Skipped>,
-    /// Set if it takes only a part of the series.
-    portion: Option<Portion>,
-}
-
-/// The samples of some times. The others are left to another writer of the same series.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::write) struct Portion {
-    pub times: AcceptedTime,
-    /// Of the samples before this time it takes only stale markers.
-    pub values_from_ms: i64,
-    /// Earlier stale markers are moved to this time.
-    pub end_ms: i64,
-    /// Whether it rejects what has no valid time. Only one portion of a series does.
-    pub is_first: bool,
-    /// Set if valid samples are only counted.
-    pub counted: Option<Counted>,
-    /// Whether it has met something before its times.
-    pub has_earlier: bool,
-}
-
-impl Portion {
-    pub fn of(times: AcceptedTime) -> Portion {
-        let values_from_ms = times.from_ms;
-        Portion {
-            times,
-            values_from_ms,
-            end_ms: i64::MIN,
-            is_first: true,
-            counted: None,
-            has_earlier: false,
-        }
-    }
-
-    fn leaves_out(&mut self, time_ms: i64) -> bool {
-        self.has_earlier |= time_ms < self.times.from_ms;
-        !self.times.has(time_ms)
-    }
-}
-
-/// Samples and exemplars that a request does not store.
-#[derive(Clone, Copy, Debug)]
-pub(in crate::write) struct Counted {
-    pub numbers: Skipped,
-    pub times: AcceptedTime,
-    /// Without exemplars.
-    pub newest_ms: Option<i64>,
-    /// The last stale marker.
-    pub marker_ms: Option<i64>,
-}
-
-impl Counted {
-    pub const NOTHING: Counted = Counted {
-        numbers: Skipped { samples: 0, histograms: 0, exemplars: 0 },
-        times: AcceptedTime::NEVER,
-        newest_ms: None,
-        marker_ms: None,
-    };
-
-    fn add_time(&mut self, time_ms: i64) {
-        self.times.from_ms = self.times.from_ms.min(time_ms);
-        self.times.to_ms = self.times.to_ms.max(time_ms);
-    }
 }
 
 /// Samples of one series that are rejected for one reason.
@@ -125,18 +63,6 @@ impl AcceptedTime {
     pub(in crate::write) fn has(self, time_ms: i64) -> bool {
         self.from_ms <= time_ms && time_ms <= self.to_ms
     }
-
-    /// The times that both have. There may be none.
-    pub(in crate::write) fn and(self, other: AcceptedTime) -> AcceptedTime {
-        AcceptedTime {
-            from_ms: self.from_ms.max(other.from_ms),
-            to_ms: self.to_ms.min(other.to_ms),
-        }
-    }
-
-    pub(in crate::write) fn is_empty(self) -> bool {
-        self.from_ms > self.to_ms
-    }
 }
 
 impl<'a> SeriesWriter<'a> {
@@ -159,7 +85,6 @@ impl<'a> SeriesWriter<'a> {
             added_ms: 0,
             parsed: None,
             skipped: None,
-            portion: None,
         }
     }
 
@@ -175,49 +100,11 @@ impl<'a> SeriesWriter<'a> {
         self.skipped
     }
 
-    /// From now on it takes only this portion.
-    #[inline]
-    pub(in crate::write) fn narrow(&mut self, portion: Portion) {
-        let values = AcceptedTime { from_ms: portion.values_from_ms, ..portion.times };
-        self.accepted =
-            if portion.counted.is_some() { AcceptedTime::NEVER } else { self.accepted.and(values) };
-        self.portion = Some(portion);
-    }
-
-    /// What has become of the portion since [`SeriesWriter::narrow`].
-    #[inline]
-    pub(in crate::write) fn portion(&self) -> Option<Portion> {
-        self.portion
-    }
-
-    /// Deals with a sample that is not [accepted](Self::accepted).
-    #[inline(never)]
-    fn pass_over(&mut self, time_ms: i64, is_marker: bool, is_histogram: bool) {
-        let Some(portion) = &mut self.portion else { return self.reject_age(time_ms) };
-        if portion.leaves_out(time_ms) {
-            return;
-        }
-        if self.over_limit.is_some() || !self.rules.accepted.has(time_ms) {
-            self.reject_age(time_ms);
-        } else if let Some(counted) = &mut portion.counted {
-            counted.numbers.samples += 1;
-            counted.numbers.histograms += u64::from(is_histogram);
-            counted.newest_ms = counted.newest_ms.max(Some(time_ms));
-            counted.marker_ms = counted.marker_ms.max(is_marker.then_some(time_ms));
-            counted.add_time(time_ms);
-        } else if is_marker {
-            let time_ms = time_ms.max(portion.end_ms);
-            if !self.drops(time_ms) {
-                self.push(time_ms, f64::from_bits(STALE_NAN_BITS));
-            }
-        }
-    }
-
     /// Adds a float.
     #[inline(always)]
     pub fn sample(&mut self, times: Times, value: f64) {
         if !self.accepted.has(times.time_ms) {
-            return self.pass_over(times.time_ms, is_stale(value), false);
+            return self.reject_age(times.time_ms);
         }
         if self.drops(times.time_ms) {
             return;
@@ -253,7 +140,7 @@ impl<'a> SeriesWriter<'a> {
             skipped.histograms += 1;
         }
         if !self.accepted.has(time_ms) {
-            return self.pass_over(time_ms, is_stale(histogram.sum), true);
+            return self.reject_age(time_ms);
         }
         if self.drops(time_ms) {
             self.request.dropped.histograms += 1;
@@ -264,7 +151,7 @@ impl<'a> SeriesWriter<'a> {
             return self.push(time_ms, f64::from_bits(STALE_NAN_BITS));
         }
         if let Err(invalid) = histogram.normalise(self.rules.limits.histogram_buckets_max) {
-            return self.reject_invalid(&invalid);
+            return self.reject_histogram(&invalid);
         }
         if !self.rules.is_updated {
             self.request.deferred.histograms += 1;
@@ -294,13 +181,6 @@ impl<'a> SeriesWriter<'a> {
     /// Rejects a histogram.
     #[cold]
     pub fn reject_histogram(&mut self, invalid: &InvalidHistogram) {
-        if self.portion.is_none_or(|portion| portion.is_first) {
-            self.reject_invalid(invalid);
-        }
-    }
-
-    #[cold]
-    fn reject_invalid(&mut self, invalid: &InvalidHistogram) {
         if self.over_limit.is_some() || self.skipped.is_some() {
             return self.reject_age(0);
         }
@@ -373,19 +253,6 @@ impl<'a> SeriesWriter<'a> {
 
     /// Adds an exemplar with these label entries. One that cannot be stored is left out.
     pub fn exemplar(&mut self, time_ms: i64, value: f64, labels: &[u8]) {
-        if let Some(portion) = &mut self.portion {
-            if portion.leaves_out(time_ms) {
-                return;
-            }
-            let is_timely = self.rules.accepted.has(time_ms);
-            if let Some(counted) = portion.counted.as_mut().filter(|_| is_timely) {
-                counted.numbers.exemplars += 1;
-                return counted.add_time(time_ms);
-            }
-            if is_timely && time_ms < portion.values_from_ms {
-                return;
-            }
-        }
         let (series, labels) = match self.check_exemplar(time_ms, labels) {
             Ok(both) => both,
             Err(why) => return self.leave_out_exemplar(why),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use otlp::PackedLabels;
-use proto::labels::split_label;
 use proto::remote_write::v2::{RawSeries, Symbols, WrittenLabels};
 
 /// Where the labels of each series are.
@@ -15,8 +14,6 @@ pub(in crate::write) struct LabelSpans {
     /// Label entries that are in no body.
     copies: PackedLabels,
     spans: Vec<Span>,
-    /// A label that some series are stored without, and for each series whether it is one of them.
-    omitted: Option<(Arc<str>, Vec<bool>)>,
 }
 
 /// A decompressed body.
@@ -63,31 +60,8 @@ impl LabelSpans {
         self.copies.charge(length, body_bytes)
     }
 
-    /// The last series is stored without this label. Removing it only when the labels are read
-    /// spares a copy for each sample.
-    #[inline]
-    pub fn omit_from_last(&mut self, name: &Arc<str>) {
-        let (_, omits) = self.omitted.get_or_insert_with(|| (name.clone(), Vec::new()));
-        omits.resize(self.spans.len() - 1, false);
-        omits.push(true);
-    }
-
     /// The label entries of a series.
     pub fn entries(&self, series: usize) -> Bytes {
-        let entries = self.whole_entries(series);
-        let omitted = self.omitted.as_ref().filter(|(_, omits)| omits.get(series) == Some(&true));
-        let Some((omitted, _)) = omitted else { return entries };
-        let mut rest = &entries[..];
-        while let Some(([name, _], after)) = split_label(rest) {
-            if name == omitted.as_bytes() {
-                return [&entries[..entries.len() - rest.len()], after].concat().into();
-            }
-            rest = after;
-        }
-        entries
-    }
-
-    fn whole_entries(&self, series: usize) -> Bytes {
         let Span { source, length, start } = self.spans[series];
         let range = start..start + length as usize;
         match source.checked_sub(1).map(|at| &self.sources[at as usize]) {

@@ -137,9 +137,7 @@ fn until_all_nodes_are_updated_floats_are_kept_and_histograms_wait() {
         histogram_bytes_max: usize::MAX,
     };
     let mut request = Request::empty(TenantName::new("a").unwrap());
-    request
-        .take_version_1(&Bytes::copy_from_slice(writer.as_bytes()), &rules, &mut Filters::default())
-        .unwrap();
+    request.take_version_1(&Bytes::copy_from_slice(writer.as_bytes()), &rules, None).unwrap();
     assert_eq!((request.samples(), request.histograms(), request.exemplars()), (1, 0, 0));
     assert_eq!((request.deferred.histograms, request.deferred.exemplars), (1, 0));
     assert_eq!((request.rejections.count, request.rejections.exemplars.count), (0, 1));

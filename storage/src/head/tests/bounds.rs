@@ -116,6 +116,12 @@ impl Quota for ThreeForA {
     fn series_max(&self, of: &TenantName) -> u64 {
         if *of == tenant("a") { 3 } else { u64::MAX }
     }
+
+    fn is_paid_for(&self, _: &TenantName, _: &proto::Labels) -> bool {
+        false
+    }
+
+    fn note_series(&self, _: &TenantName, _: &proto::Labels) {}
 }
 
 #[test]

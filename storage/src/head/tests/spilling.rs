@@ -81,16 +81,6 @@ fn memory_and_checkpoints_do_not_grow_with_the_samples() {
 }
 
 #[test]
-fn the_times_of_a_series_come_in_order_from_files_and_from_memory() {
-    let (_files, head) = spilled();
-    let marker = f64::from_bits(proto::STALE_NAN_BITS);
-    head.append(1, &batch("a", &[(1, &[(510, marker), (505, 1.0), (499, 1e9)])])).unwrap();
-    let expected = (7..500).chain([505, 510]).map(|time_ms| (time_ms, time_ms == 510));
-    assert_eq!(head.sample_times(&tenant("a"), SeriesId(1), 7), Vec::from_iter(expected));
-    assert_eq!(head.sample_times(&tenant("b"), SeriesId(1), 7), []);
-}
-
-#[test]
 fn a_head_that_may_go_back_to_an_earlier_release_writes_no_chunk_file() {
     let files = MemoryFiles::default();
     let head = open_with_long_frames(&files, options());

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tests::node::granary;
 
-use super::{assert_none, read, releases};
+use super::{assert_none, is_removed, read, releases};
 
 /// The lines that this file has in any release.
 fn lines_of(file: &str) -> BTreeSet<String> {
@@ -40,9 +40,12 @@ fn every_command_has_all_its_flags() {
     for line in lines_of("commands.txt") {
         let (flags, command) =
             line.split(' ').skip(1).partition::<Vec<_>, _>(|word| word.starts_with('-'));
+        if is_removed(&format!("granary {}", command.join(" "))) {
+            continue;
+        }
         let text = help(&command).unwrap_or_else(|| panic!("the command {command:?} is gone"));
         for flag in flags {
-            if !is_listed(&text, flag) && !is_hidden(&command, flag) {
+            if !is_listed(&text, flag) && !is_hidden(&command, flag) && !is_removed(flag) {
                 gone.push(format!("granary {} {flag}", command.join(" ")));
             }
         }
@@ -84,7 +87,11 @@ fn every_setting_is_a_flag_a_variable_and_a_key() {
     let mut refused = Vec::new();
     for line in lines_of("settings.txt") {
         let words: Vec<&str> = line.splitn(3, ' ').collect();
-        refused.extend(refusals(words[0], words[1], words[2]));
+        let errors = refusals(words[0], words[1], words[2]);
+        match is_removed(words[0]) {
+            true => assert_eq!(errors.iter().filter(|it| it.contains("removed")).count(), 3),
+            false => refused.extend(errors),
+        }
     }
     assert_none("released settings that are refused", &refused);
 }

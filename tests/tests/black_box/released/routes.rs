@@ -9,7 +9,7 @@ use tests::clock::{now_ms, wait_for};
 use tests::http::{self, Framing, Request, Response};
 use tests::{Node, query, write};
 
-use super::{LIMIT, UpgradedNode, assert_none, read, releases};
+use super::{LIMIT, UpgradedNode, assert_none, is_removed, read, releases};
 
 /// Adds every path into a value, with and without its type.
 fn add_keys(keys: &mut BTreeSet<String>, value: &Value, path: &str) {
@@ -90,6 +90,8 @@ fn every_route_answers_with_all_its_keys() {
             write::write(node.at.write, Some("team-a"), &[(labels, vec![(now_ms(), 1.0)])]);
         assert!(written.expect("an answer").is_success());
         let recorded = read(&release.folder.join("routes.txt"));
-        assert_none("released routes that changed", &differences(node, &recorded));
+        let mut changed = differences(node, &recorded);
+        changed.retain(|line| !is_removed(line));
+        assert_none("released routes that changed", &changed);
     }
 }

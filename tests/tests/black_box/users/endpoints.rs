@@ -113,7 +113,6 @@ const ENDPOINTS: &[(&str, Kind, u16)] = &[
     ("/api/v1/granary/tenants", Kind::Tenants, 200),
     ("/api/v1/granary/usage", Kind::Tenants, 200),
     ("/api/v1/granary/blocks", Kind::Tenants, 200),
-    ("/api/v1/granary/pairs", Kind::Queries, 200),
     ("/api/v1/status/active_queries", Kind::Queries, 200),
     ("/api/v1/status/top_queries", Kind::Queries, 200),
     ("/api/v1/granary/queries/0/cancel", Kind::Queries, 404),

@@ -81,7 +81,7 @@ const FORBIDDEN: &str = "/api/v1/metadata /api/v1/rules /api/v1/alerts /api/v1/a
     /api/v1/admin/tsdb/delete_series /api/v1/admin/tsdb/cancel_delete_request \
     /api/v1/admin/tsdb/clean_tombstones /api/v1/granary/status /api/v1/granary/usage \
     /api/v1/granary/blocks /api/v1/granary/queries/0/cancel /api/v1/granary/tenants \
-    /api/v1/granary/pairs /api/v1/write /api/v1/push /api/v1/cardinality/label_names \
+    /api/v1/write /api/v1/push /api/v1/cardinality/label_names \
     /api/v1/cardinality/label_values /api/v1/cardinality/active_series \
     /api/v1/granary/tenants/a/route /api/v1/granary/tenants/a/unroute \
     /api/v1/granary/tenants/a/delete /api/v1/granary/ring /api/v1/granary/ring/a \

@@ -39,10 +39,10 @@ const BORDERS_MAX: usize = 3;
 const SIMULTANEOUS_MS: i64 = 100;
 
 /// Fills `columns` from the first server, and returns substitutes for the steps that need other
-/// samples. `elects` says that the samples without a replica label may come from several servers.
+/// samples. Up to `elected_until_ms`, those without a replica label may be of several servers.
 pub(crate) fn read_by_range(
     servers: &[ServerChunks<'_>],
-    elects: bool,
+    elected_until_ms: Option<i64>,
     wanted: &SampleSpec,
     ranges: &Ranges,
     slot: &QuerySlot,
@@ -67,6 +67,10 @@ pub(crate) fn read_by_range(
     for step in open.into_iter().flatten() {
         slot.check()?;
         let (start_ms, end_ms) = ranges.at(step).into_inner();
+        let elects = Some(start_ms) < elected_until_ms;
+        if !elects && servers.len() == 1 {
+            break;
+        }
         let mut choice = choose(&surveys, TimeRange { start_ms, end_ms }, is_counter, elects);
         choice.continues = choice.continues.map(|it| it && ranges.interpolates);
         if choice != Choice::alone(0) {

@@ -23,7 +23,7 @@ pub(super) fn downsampled_node(stored: &Stored) -> PairNode {
             .unwrap();
     }
     let downsampled = vec![packer.finish_at(300_000)];
-    PairNode::of(FakeReplica { downsampled, ..FakeReplica::default() }, false)
+    PairNode::of(FakeReplica { downsampled, ..FakeReplica::default() }, None)
 }
 
 #[test]

@@ -295,7 +295,7 @@ fn a_version_that_returns_after_many_minutes_is_not_taken_for_a_slow_series() {
 }
 
 #[test]
-fn rates_are_exact_through_twenty_failovers_only_where_a_tenant_elects() {
+fn rates_are_exact_through_twenty_failovers_only_while_a_tenant_elected() {
     let mut seconds = vec![0];
     for failover in 0..20 {
         // They come in threes, and both short and long distances border on each other.
@@ -312,6 +312,12 @@ fn rates_are_exact_through_twenty_failovers_only_where_a_tenant_elects() {
         found.values().map(|it| (it[""] / 10.0 - 1.0).abs()).fold(0.0, f64::max)
     });
     assert!(errors[0] < 1e-9 && errors[1] > 0.2, "{errors:?}");
+    let ended_ms = end_ms / 2_000 * 1_000;
+    let [ended, never] = [Some(ended_ms), None].map(|ms| PairNode::elected_until(&stored, ms));
+    let [ended, never] =
+        [ended, never].map(|it| it.graph("rate(requests_total[2m])", 240_000, end_ms, 1_000));
+    assert!(ended.range(..ended_ms).all(|(_, it)| (it[""] / 10.0 - 1.0).abs() < 1e-9));
+    assert!(ended.range(ended_ms + 120_000..).eq(never.range(ended_ms + 120_000..)));
 }
 
 #[test]
@@ -327,7 +333,7 @@ fn histograms_follow_the_same_rule() {
         replica.add("t", &[("__name__", "h"), ("replica", server)], &[]);
         replica.series.last_mut().unwrap().chunks = writer.finish();
     }
-    let node = PairNode::of(replica, false);
+    let node = PairNode::of(replica, None);
     let rates = node.graph("rate(h[2m])", 200_000, 890_000, 7_000);
     assert!(
         rates.len() == 99 && rates.values().all(|it| (it[""] - 10.0).abs() < 1e-6),

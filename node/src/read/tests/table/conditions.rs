@@ -54,7 +54,6 @@ listed! {
         InterleavedSenders,
         ShardsAgree,
         ShardsMerged,
-        Switching,
         ServersDisagree,
         SplitByLabel,
         SplitByTenant,
@@ -251,10 +250,6 @@ struct TableViews {
 impl Views for TableViews {
     fn view(&self) -> ReadView {
         self.view.clone()
-    }
-
-    fn is_switching(&self, _: &[Matcher], _: i64, _: Duration) -> bool {
-        self.condition == Condition::Switching
     }
 
     fn tombstones(&self, _: &[Matcher], _: Effect) -> TenantTombstones {
