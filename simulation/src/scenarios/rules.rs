@@ -134,7 +134,10 @@ fn a_group_that_moves_in_an_outage_continues_the_alerts_that_can_be_read() {
     const GROUP: &str = "{name: g, interval: 5s, rules: [
         {alert: Pending, expr: down, for: 1h}, {alert: Kept, expr: hot > 0, keep_firing_for: 1h}]}";
     simulate(|| {
-        let mut nodes = started(cluster::<3>(&["--receive.replication-factor=1"]));
+        let nodes = cluster::<3>(&["--receive.replication-factor=1"]);
+        let on_all = "write: {default: {ingestion_tenant_shard_size: 3}}";
+        nodes.iter().for_each(|node| node.host.limits.replace(on_all.to_owned()).unwrap());
+        let mut nodes = started(nodes);
         let send_all = |node: &Node, metric: &str, value: f64| {
             for pod in 0..30 {
                 send(node, &[("__name__", metric), ("pod", &pod.to_string())], value);
