@@ -19,7 +19,6 @@ use crate::lease::shares::Needs;
 use crate::load::Load;
 use crate::membership::Membership;
 use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
-use crate::pairs;
 use crate::raft::{LogOutline, Standing};
 use crate::service::RaftService;
 use crate::state::PairKey;
@@ -110,11 +109,9 @@ impl Cluster {
         tasks.push(tokio::spawn(placing::run(self.membership.clone())));
     }
 
-    /// The HA pairs among whose servers a live node of 0.7 still elects.
+    /// The HA pairs among whose servers a node of 0.7 still elects.
     pub fn elected_pairs(&self) -> Vec<PairKey> {
-        let now_ms = self.membership.lease.cluster_time_ms().unwrap_or(0);
-        let sightings = self.membership.sightings.lock();
-        pairs::elected([&*sightings].into_iter(), now_ms).into_keys().collect()
+        self.membership.sightings.lock().keys().cloned().collect()
     }
 
     /// The agreed state, as far as this node has applied it.

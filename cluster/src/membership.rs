@@ -20,7 +20,7 @@ use crate::lease::heartbeats::Progress;
 use crate::lease::shares::{Claims, Needs};
 use crate::load::{Load, Loads};
 use crate::options::{ClusterDeps, ClusterOptions, Keeping, WallClock};
-use crate::pairs::{PairReport, Sightings};
+use crate::pairs::{self, PairReport, Sightings};
 use crate::peers::Peers;
 use crate::raft::{RaftDeps, RaftNode};
 use crate::recover;
@@ -70,10 +70,8 @@ pub struct Membership {
     pub own_load: Mutex<Option<Arc<Load>>>,
     /// What all nodes hold, while this one leads.
     pub heard_loads: Mutex<Loads>,
-    /// What the last heartbeat has said of HA pairs.
+    /// The HA pairs among whose servers nodes of 0.7 elect.
     pub(crate) sightings: Mutex<Sightings>,
-    /// What each node has last reported of them, while this one leads.
-    pub(crate) heard_sightings: Mutex<BTreeMap<NodeId, Sightings>>,
     /// Callers that this node asks at the moment, because a call of theirs brought news.
     pub asked: Mutex<BTreeSet<NodeId>>,
     /// Whether the seeds belong to this node's cluster.
@@ -155,7 +153,6 @@ impl Membership {
             own_load: Mutex::default(),
             heard_loads: Mutex::default(),
             sightings: Mutex::default(),
-            heard_sightings: Mutex::default(),
             asked: Mutex::default(),
         })
     }
@@ -354,7 +351,7 @@ impl Membership {
             self.notes.lock().led_at = Some(Instant::now());
         }
         self.files.lock().reported.clone_from(&heartbeat.files);
-        self.sightings.lock().clone_from(&heartbeat.pairs);
+        let pairs = self.add_sightings(&heartbeat.pairs);
         let mut heartbeat = heartbeat.clone();
         if self.may_be_stray() || applied < heartbeat.applied || self.identity.question().is_some()
         {
@@ -365,8 +362,15 @@ impl Membership {
         let reply = self.lease.take(&heartbeat, Instant::now(), wall_ms);
         self.reports.lock().reported = heartbeat.faults;
         let faults = self.reports.lock().own(&self.lease);
-        let pairs = PairReport::answering(&heartbeat.pairs);
         HeartbeatReply { reached, files, claims: self.claims(), load, faults, pairs, ..reply }
+    }
+
+    pub(crate) fn add_sightings(&self, news: &Sightings) -> PairReport {
+        let now_ms = self.lease.cluster_time_ms().unwrap_or_else(|| self.wall_ms());
+        let state = self.raft.state();
+        let mut known = self.sightings.lock();
+        pairs::update(&mut known, news, &state, now_ms);
+        PairReport::of(&known)
     }
 
     /// The faults of all nodes, as far as this one knows them.

@@ -159,9 +159,14 @@ impl ClusterState {
         all
     }
 
+    /// Whether some nodes may still run a release that elects.
+    pub(crate) fn may_elect(&self) -> bool {
+        self.version < FLAGS_VERSION
+    }
+
     /// Whether some terms are open although no node can elect any more.
     pub(crate) fn has_terms_to_end(&self) -> bool {
-        self.version >= FLAGS_VERSION && self.pairs.all.values().any(|it| it.ended_ms.is_none())
+        !self.may_elect() && self.pairs.all.values().any(|it| it.ended_ms.is_none())
     }
 
     pub(super) fn end_terms(&mut self, time_ms: i64) {

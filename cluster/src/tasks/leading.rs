@@ -9,7 +9,6 @@ use tokio::time::Instant;
 
 use crate::lease::heartbeats::{Heartbeats, Progress, Round};
 use crate::membership::Membership;
-use crate::pairs::{self, Sightings};
 use crate::peers::Method;
 use crate::voters::Voters;
 use crate::wire::{Heartbeat, HeartbeatReply};
@@ -80,7 +79,7 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         let incarnations = news.next(membership.identity.incarnations());
         let files = membership.files.lock().report(&nodes);
         let faults = membership.reports.lock().report(&membership.lease.live());
-        let pairs = elected_pairs(membership);
+        let pairs = membership.sightings.lock().clone();
         membership.heard_loads.lock().retain(|id, _| nodes.contains(id));
         // A node that has joined a stray may have no flags that tell it so.
         let is_stray = membership.votes_alone() && membership.may_be_stray();
@@ -95,7 +94,6 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
         wait(membership, &leader, &voters, granted).await;
     }
     membership.heard_loads.lock().clear();
-    membership.heard_sightings.lock().clear();
     membership.reports.lock().heard.clear();
 }
 
@@ -103,13 +101,6 @@ async fn lead_term(membership: &Arc<Membership>, term: u64) {
 /// vote. The leader changes nothing without a lease, so it could not even step down.
 fn needs_lease(id: NodeId, leader: NodeId, voters: &BTreeSet<NodeId>) -> bool {
     id == leader || voters.contains(&id)
-}
-
-fn elected_pairs(membership: &Membership) -> Sightings {
-    let live = membership.lease.live();
-    let now_ms = membership.lease.cluster_time_ms().unwrap_or(0);
-    let heard = membership.heard_sightings.lock();
-    pairs::elected(live.iter().filter_map(|id| heard.get(id)), now_ms)
 }
 
 fn new_leader(membership: &Membership, term: u64) -> Heartbeats {
@@ -166,6 +157,8 @@ fn send(
         let answer: Result<HeartbeatReply, _> = call.await;
         match answer {
             Ok(answer) if answer.term == heartbeat.term => {
+                // First, so that the lease that follows from this answer comes with them.
+                membership.add_sightings(&answer.pairs.news);
                 leader.lock().hear(id, round, Instant::now(), &answer);
                 membership.files.lock().heard.insert(id, answer.files.clone());
                 record(&membership, id, answer);
@@ -179,7 +172,6 @@ fn send(
 fn record(membership: &Membership, id: NodeId, answer: HeartbeatReply) {
     membership.heard_loads.lock().insert(id, answer.load);
     membership.reports.lock().heard.insert(id, answer.faults);
-    membership.heard_sightings.lock().insert(id, answer.pairs.news);
 }
 
 #[cfg(test)]

@@ -52,8 +52,8 @@ pub(super) fn entry_for(
     Some(value.map(|value| ("write", key, value)))
 }
 
-/// Checks the keys of each tenant together, and switches `accept_ha_samples` off where a node would refuse
-/// them.
+/// Checks the keys of each tenant together, and switches `accept_ha_samples` off where a node would
+/// refuse them.
 pub(super) fn review(all: &mut Entries, found: &Overrides) -> Review {
     let defaults = Config::default().query.replica_labels.clone();
     let mut review = Review::default();
@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(settings_of(&found, "a").unwrap(), "1.0 replica");
         assert_eq!(settings_of(&found, "b"), None);
         assert_eq!(settings_of(&found, "c").unwrap(), "cluster __replica__");
-        assert!(found.left_out[0].starts_with("limits.ha_max_clusters: "), "{:?}", found.left_out);
+        assert!(found.left_out[1].starts_with("limits.ha_max_clusters: "), "{:?}", found.left_out);
         assert!(found.flags.ends_with("prometheus_replica,__replica__,replica"), "{}", found.flags);
         assert!(found.warnings.len() == 1 && found.warnings[0].contains("refuses this file"));
     }
