@@ -160,26 +160,30 @@ impl Rule {
         if spec.expr.trim().is_empty() {
             return Err("expr is missing".to_owned());
         }
+        // As in Prometheus, only a query that does not parse keeps its file from loading.
         let plan = Engine::default().prepare(&spec.expr, QueryTimes::Instant(0));
-        let plan = plan.map_err(|error| match feature_of(&spec.expr, &error.to_string()) {
-            Some(feature) if feature.ends_with("holt_winters") => {
-                format!("expr: {error}; since Prometheus 3, it is double_exponential_smoothing")
+        let parsed = query::syntax::parse(&spec.expr).map_err(|mistake| {
+            let error = plan.as_ref().err().map_or(mistake.message, ToString::to_string);
+            match feature_of(&spec.expr, &error) {
+                Some(feature) if feature.ends_with("holt_winters") => {
+                    format!("expr: {error}; since Prometheus 3, it is double_exponential_smoothing")
+                }
+                Some(feature) => format!("expr: {error}; {feature} is MetricsQL, not PromQL"),
+                None => format!("expr: {error}"),
             }
-            Some(feature) => format!("expr: {error}; {feature} is MetricsQL, not PromQL"),
-            None => format!("expr: {error}"),
         })?;
         check_labels(&spec.labels)?;
         check_label(METRIC_NAME, name_of(spec)).map_err(|error| error.to_string())?;
         let mut labels = of_group.clone();
         labels.extend(spec.labels.clone());
-        let selectors = plan.requests().iter().map(|request| request.matchers.clone());
+        let selectors = plan.iter().flat_map(|plan| plan.requests()).map(|it| it.matchers.clone());
         Ok(Rule {
             name: name_of(spec).to_owned(),
             expr: spec.expr.clone(),
-            query: query::syntax::parse(&spec.expr).map_or_else(|e| e.message, |e| e.to_string()),
+            query: parsed.to_string(),
             alerting: Alerting::of(spec, &labels)?,
             selectors: selectors.collect(),
-            fixed: FixedLabels::of(plan.expr()),
+            fixed: FixedLabels::of(plan.as_ref().map_or(&parsed, |plan| plan.expr())),
             labels,
         })
     }

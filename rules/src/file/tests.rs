@@ -58,8 +58,8 @@ fn a_file_may_be_empty() {
 }
 
 #[test]
-fn a_rule_whose_result_has_the_wrong_type_keeps_no_file_from_loading() {
-    for expr in ["up[5m]", "'\"text\"'"] {
+fn a_rule_that_fails_only_when_it_is_evaluated_keeps_no_file_from_loading() {
+    for expr in ["up[5m]", "rate(up[step()])", "up[5m-5m]", "'\"text\"'"] {
         let groups = read(&FILE.replace("sum(up) by (job)", expr)).unwrap();
         assert_eq!(groups[0].group.rules.len(), 2);
     }
