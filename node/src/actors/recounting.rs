@@ -2,7 +2,7 @@
 //!
 //! A series counts on its owners. On any other node it counts only while no owner has it, so
 //! neither fallback copies nor the copies that a move leaves behind use up the limit. Of an HA
-//! pair, only the largest server counts.
+//! pair, only the server with the most series of a metric counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,8 +1,10 @@
 //! The keys of the limits file that name the HA pairs of a tenant. They are Mimir's.
 
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use proto::labels::METRIC_NAME;
+use proto::maps::FixedHasher;
 use proto::remote_write::raw_labels;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,19 +17,20 @@ pub(crate) struct PairSettings {
     pub replica_label: Arc<str>,
 }
 
-/// The values of those two labels in a series.
+/// The server that has sent a series.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Server<'l> {
-    pub pair: &'l [u8],
-    /// Empty without the label, as in the series that an election has stored.
+    /// A hash of the pair and the metric.
+    pub group: u64,
+    /// Empty without the replica label, as in the series that an election has stored.
     pub name: &'l [u8],
 }
 
 /// Why a node serves only once the others have stopped electing.
 pub(crate) fn why_elected(tenant: &str) -> String {
     format!(
-        "a node of 0.7 still elects among the HA pairs of tenant {tenant}: turn accept_ha_samples \
-         off in the limits files of those nodes, and on again after the upgrade"
+        "a node of 0.7 still elects among the HA pairs of tenant {tenant}: first triple its series \
+         limits and double its rate limits, then turn accept_ha_samples off, as the changelog says"
     )
 }
 
@@ -49,7 +52,8 @@ impl PairSettings {
             labels.find(|(name, _)| *name == wanted.as_bytes()).map(|(_, value)| value)
         };
         let pair = value_of(&self.cluster_label)?;
-        Some(Server { pair, name: value_of(&self.replica_label).unwrap_or_default() })
+        let group = FixedHasher::default().hash_one((pair, value_of(METRIC_NAME)?));
+        Some(Server { group, name: value_of(&self.replica_label).unwrap_or_default() })
     }
 
     /// `of_queries` are the values of `--query.replica-label`, if they are known.

@@ -65,6 +65,22 @@ fn each_server_may_have_as_many_series_as_the_limits_allow_also_after_a_restart(
 }
 
 #[test]
+fn the_other_metrics_of_one_server_leave_the_other_no_room_beyond_the_limit_of_a_metric() {
+    let cluster = start(ClusterPlan::of(1), "max_global_series_per_metric: 100");
+    let node = &cluster.nodes[0];
+    let others = (0..300).map(|number| {
+        let own = [("__name__", &*format!("m{number}")), ("cluster", "eu"), ("__replica__", "a")];
+        (labels(&own), vec![(now_ms(), 1.0)])
+    });
+    let others = Vec::from_iter(others);
+    wait_for("a write", LIMIT, || {
+        let response = write::write(node.at.write, Some("pair"), &others)?;
+        response.is_success().then_some(()).ok_or(response.body)
+    });
+    assert_eq!(status_of(node, "pair", "b", 0..200), 4);
+}
+
+#[test]
 fn each_server_of_a_pair_pays_for_half_of_its_samples() {
     let cluster = start(ClusterPlan::of(1), "ingestion_rate: 1, ingestion_burst_size: 1000");
     let is_accepted = |tenant, server| {
