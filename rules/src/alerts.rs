@@ -20,7 +20,7 @@ pub(crate) const ALERT_NAME: &str = "alertname";
 /// A resolved alert stays so long, so that an Alertmanager that was away hears of it.
 const RESOLVED_KEPT_MS: i64 = 15 * 60_000;
 /// Missing data keeps an alert in its state for at most so long.
-const HELD_MS_MAX: i64 = 5 * 60_000;
+pub const HELD_MS_MAX: i64 = 5 * 60_000;
 
 /// State of an alert. A rule has the greatest state of its alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -17,7 +17,9 @@ mod template;
 pub mod unit_tests;
 pub mod yaml;
 
-pub use alerts::{ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Alert, AlertState, SavedAlert};
+pub use alerts::{
+    ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Alert, AlertState, HELD_MS_MAX, SavedAlert,
+};
 pub use evaluation::{Environment, RuleState, Source, Takeover, TemplateFailures, remove_metric};
 pub use file::{
     FileGroup, RuleError, UnknownKeys, duplicates, read_file, read_file_leniently, read_group,

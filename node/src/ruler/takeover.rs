@@ -6,9 +6,9 @@ use std::time::Duration;
 use journal::planted;
 use proto::labels::METRIC_NAME;
 use proto::{Labels, LabelsBuilder};
-use rules::{ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, Rule, SavedAlert, Takeover};
+use rules::{ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, HELD_MS_MAX, Rule, SavedAlert, Takeover};
 
-use super::board::Evaluated;
+use super::board::{Evaluated, Outcome};
 use super::deferred::Deferred;
 use super::definition::{Definition, WAITING};
 use super::runner::Runner;
@@ -18,6 +18,8 @@ use super::waits::Wait;
 
 /// The last finished time is first looked for in so much time, which needs no bucket; milliseconds.
 const RECENT_MS: i64 = 10 * 60_000;
+/// Timers outlast an outage of this length, as with Prometheus' `for-outage-tolerance`.
+const OUTAGE_MS_MAX: i64 = 60 * 60_000;
 
 type Saved = BTreeMap<Labels, SavedAlert>;
 
@@ -69,16 +71,30 @@ impl Runner<'_> {
     pub(super) async fn restore_readable(&self, state: &mut Evaluated, time_ms: i64) {
         let definition = &self.finished.definition;
         let Definition { group, interval_ms, siblings, .. } = &**definition;
-        for (at, rule) in group.rules.iter().enumerate().filter(|it| it.1.alerting.is_some()) {
+        for (at, rule) in group.rules.iter().enumerate() {
+            let Some(alerting) = &rule.alerting else { continue };
             let source =
                 TenantSource::new(self.ruler, definition, Patience::WithoutBucket).one_by_one();
             let Some(saved_ms) = source.last_saved_ms(rule, time_ms).await else { continue };
-            let Ok(saved) = self.saved(&source, rule, saved_ms).await else { continue };
+            let Ok(mut saved) = self.saved(&source, rule, saved_ms).await else { continue };
+            // Of these alerts, only the time from which they are kept can be read.
+            for alert in saved.values_mut().filter(|alert| alert.active_ms == 0) {
+                alert.active_ms = alert.kept_ms.unwrap_or(time_ms) - alerting.for_ms;
+            }
+            let finished_ms = saved_ms + group.query_offset_ms;
             let outcome = &mut state.outcomes[at];
-            source.evaluate_rule(outcome, at, time_ms).await;
+            if time_ms - finished_ms >= HELD_MS_MAX {
+                // The former evaluator has resolved the others by now, and could not save that.
+                let mut now = Outcome::default();
+                source.evaluate_rule(&mut now, at, time_ms).await;
+                let found = now.state.alerts();
+                saved.retain(|labels, it| it.kept_ms.is_some() || found.contains_key(labels));
+            }
+            // At the saved time, so that the time since then fires no alert that has ended.
+            source.evaluate_rule(outcome, at, finished_ms).await;
             let takeover =
                 Takeover::new(group, rule, siblings, *interval_ms, &source.environment, &source);
-            takeover.resume(&mut outcome.state, &saved, time_ms).await;
+            takeover.resume(&mut outcome.state, &saved, finished_ms).await;
         }
     }
 
@@ -119,9 +135,9 @@ impl Runner<'_> {
                 Takeover::new(group, rule, siblings, *interval_ms, &earlier.environment, &earlier);
             takeover.resume(&mut outcome.state, &saved, time_ms).await;
         }
-        if rule.alerting.is_none() {
-            let source = TenantSource::new(self.ruler, definition, Patience::WithoutBucket);
-            let typed = source.typed_results(rule, time_ms - group.query_offset_ms).await;
+        let source = TenantSource::new(self.ruler, definition, Patience::WithoutBucket);
+        for label in ["__type__", "__unit__"] {
+            let typed = source.results_with(label, rule, time_ms - group.query_offset_ms).await;
             restored.outcomes[at].state.add_series(typed);
         }
         Ok(())
@@ -176,7 +192,7 @@ impl TenantSource<'_> {
     async fn last_saved_ms(&self, rule: &Rule, time_ms: i64) -> Option<i64> {
         let Definition { group, interval_ms, .. } = self.definition;
         let mut options = self.own_options();
-        options.lookback = Duration::from_millis((RECENT_MS + interval_ms).unsigned_abs());
+        options.lookback = Duration::from_millis((OUTAGE_MS_MAX + interval_ms).unsigned_abs());
         options.replica_labels.clear();
         let query = format!("timestamp({ALERTS_FOR_STATE}{{alertname={}}})", quoted(&rule.name));
         let (found, _) = self.ask(&query, time_ms - group.query_offset_ms, options).await.ok()?;
@@ -189,12 +205,16 @@ impl TenantSource<'_> {
 
     /// 0.7 let results inherit a type and a unit. Without a stale marker, its last ones would count
     /// beside their successors.
-    async fn typed_results(&self, rule: &Rule, data_ms: i64) -> Vec<Labels> {
+    async fn results_with(&self, label: &str, rule: &Rule, data_ms: i64) -> Vec<Labels> {
         let mut options = self.own_options();
         options.lookback = Duration::from_millis(1);
         options.replica_labels.clear();
         let name = quoted(&rule.name);
-        let query = format!("{{{name}, __type__!=''}} or {{{name}, __unit__!=''}}");
+        let own = match rule.alerting {
+            Some(_) => format!("{METRIC_NAME}=~'{}', alertname={name}", rule.metrics().join("|")),
+            None => name,
+        };
+        let query = format!("{{{own}, {label}!=''}}");
         let found = self.ask(&query, data_ms, options).await.into_iter();
         found.flat_map(|(answer, _)| answer.samples).map(|sample| sample.labels).collect()
     }

@@ -129,52 +129,87 @@ fn each_list_has_the_firing_alerts_while_their_group_moves() {
     });
 }
 
+/// Three nodes that each have a third of the tenant.
+fn with_one_copy() -> [Node; 3] {
+    let nodes = cluster(&["--receive.replication-factor=1"]);
+    let on_all = "write: {default: {ingestion_tenant_shard_size: 3}}";
+    nodes.iter().for_each(|node: &Node| node.host.limits.replace(on_all.to_owned()).unwrap());
+    started(nodes)
+}
+
+fn send_pods(node: &Node, metric: &str, value: f64) {
+    let pods = (0..30).map(|pod| labels(&[("__name__", metric), ("pod", &pod.to_string())]));
+    let all = Vec::from_iter(pods.map(|labels| (labels, vec![(now_ms(), value)])));
+    wait_for("a write", || node.write(TENANT, &all));
+}
+
+fn evaluator_of(nodes: &[Node]) -> usize {
+    let group = &list(&nodes[0], "rules").unwrap()["groups"][0];
+    nodes.iter().position(|node| group["evaluator"] == *node.name).unwrap()
+}
+
+fn partial(node: &Node, route: &str) -> query::Answer {
+    query::answer(node.get(&format!("/api/v1/{route}&partial_response=true"))).unwrap()
+}
+
 #[test]
 fn a_group_that_moves_in_an_outage_continues_the_alerts_that_can_be_read() {
     const GROUP: &str = "{name: g, interval: 5s, rules: [
         {alert: Pending, expr: down, for: 1h}, {alert: Kept, expr: hot > 0, keep_firing_for: 1h}]}";
     simulate(|| {
-        let nodes = cluster::<3>(&["--receive.replication-factor=1"]);
-        let on_all = "write: {default: {ingestion_tenant_shard_size: 3}}";
-        nodes.iter().for_each(|node| node.host.limits.replace(on_all.to_owned()).unwrap());
-        let mut nodes = started(nodes);
-        let send_all = |node: &Node, metric: &str, value: f64| {
-            for pod in 0..30 {
-                send(node, &[("__name__", metric), ("pod", &pod.to_string())], value);
-            }
-        };
-        ["down", "hot"].into_iter().for_each(|metric| send_all(&nodes[0], metric, 1.0));
+        let mut nodes = with_one_copy();
+        ["down", "hot"].into_iter().for_each(|metric| send_pods(&nodes[0], metric, 1.0));
         nodes[0].add_group(TENANT, GROUP);
         wait_values(&nodes[0], "count(ALERTS_FOR_STATE)", &["60"]);
-        send_all(&nodes[0], "hot", 0.0);
+        send_pods(&nodes[0], "hot", 0.0);
         wait_values(&nodes[0], "count(ALERTS_KEPT_SINCE)", &["30"]);
         let since = list(&nodes[0], "alerts").unwrap()["alerts"][0]["activeAt"].clone();
-        let group = &list(&nodes[0], "rules").unwrap()["groups"][0];
-        let at = nodes.iter().position(|node| group["evaluator"] == *node.name).unwrap();
+        let at = evaluator_of(&nodes);
         nodes[at].kill();
         pause(60_000);
-        let partial = |route: &str| {
-            let path = format!("/api/v1/{route}&partial_response=true");
-            query::answer(nodes[(at + 1) % 3].get(&path)).unwrap()
-        };
-        let readable = partial("query?query=ALERTS_FOR_STATE").series().len();
-        let alerts = partial("alerts?").data;
+        let node = &nodes[(at + 1) % 3];
+        // The timer of a pending alert pauses while its input is down.
+        let going_on = "ALERTS_FOR_STATE{alertname='Kept'} or ALERTS_FOR_STATE and on (pod) down";
+        let form = query::form_text(&[("query", going_on.to_owned())]);
+        let readable = partial(node, &format!("query?{form}")).series().len();
+        let alerts = partial(node, "alerts?").data;
         let alerts = alerts["alerts"].as_array().unwrap();
         let continued = alerts.iter().filter(|alert| alert["activeAt"] == since).count();
         assert!(readable > 20 && continued == readable, "{continued} of {readable}: {alerts:?}");
+        assert!(alerts.iter().all(|it| it["activeAt"].as_str() >= since.as_str()), "{alerts:?}");
+    });
+}
+
+#[test]
+fn a_group_that_moves_in_an_outage_fires_no_alert_that_has_ended() {
+    const GROUP: &str = "{name: g, interval: 5s, rules: [{alert: Blip, expr: m > 0, for: 40s}]}";
+    simulate(|| {
+        let mut nodes = with_one_copy();
+        send_pods(&nodes[0], "m", 1.0);
+        nodes[0].add_group(TENANT, GROUP);
+        wait_values(&nodes[0], "count(count_over_time(ALERTS_FOR_STATE[1m]) > 5)", &["30"]);
+        let at = evaluator_of(&nodes);
+        send_pods(&nodes[0], "m", 0.0);
+        nodes[at].kill();
+        pause(60_000);
+        let alerts = partial(&nodes[(at + 1) % 3], "alerts?").data;
+        let states = alerts["alerts"].as_array().unwrap().iter().map(|alert| &alert["state"]);
+        assert_eq!(states.filter(|state| *state == "firing").count(), 0, "{alerts}");
     });
 }
 
 #[test]
 fn the_typed_results_of_the_last_release_end_with_the_first_new_ones() {
-    const GROUP: &str =
-        "{name: g, interval: 1m, rules: [{record: r, expr: m}, {record: all, expr: count(r)}]}";
+    const GROUP: &str = "{name: g, interval: 1m, rules: [
+        {alert: A, expr: m}, {record: r, expr: m}, {record: all, expr: count(r) * count(ALERTS)}]}";
     simulate(|| {
         let [mut node] = started(cluster(&[]));
         send(&node, &[("__name__", "m"), ("__type__", "gauge")], 1.0);
         node.add_group(TENANT, GROUP);
         let last_ms = wait_for("a result", || node.points("all"))[0].0;
         send_at(&node, &[("__name__", "r"), ("__type__", "gauge")], last_ms, 1.0);
+        let alert = [("__name__", "ALERTS"), ("alertname", "A"), ("__unit__", "bytes")];
+        send_at(&node, &alert, last_ms, 1.0);
         node.restart();
         let next = wait_for("the next one", || {
             node.points("all")?.get(1).cloned().ok_or_else(String::new)
