@@ -152,6 +152,15 @@ fn partial(node: &Node, route: &str) -> query::Answer {
     query::answer(node.get(&format!("/api/v1/{route}&partial_response=true"))).unwrap()
 }
 
+/// A group that cannot finish may move several times, and lists no alerts until it has run.
+fn alerts_of_the_new_evaluator(node: &Node) -> Value {
+    wait_for("an evaluation", || {
+        let group = &partial(node, "rules?").data["groups"][0];
+        let has_run = group["lastEvaluation"].as_str() > Some("0001-01-01T00:00:00Z");
+        if has_run { Ok(partial(node, "alerts?").data) } else { Err(group.to_string()) }
+    })
+}
+
 #[test]
 fn a_group_that_moves_in_an_outage_continues_the_alerts_that_can_be_read() {
     const GROUP: &str = "{name: g, interval: 5s, rules: [
@@ -168,11 +177,11 @@ fn a_group_that_moves_in_an_outage_continues_the_alerts_that_can_be_read() {
         nodes[at].kill();
         pause(60_000);
         let node = &nodes[(at + 1) % 3];
+        let alerts = alerts_of_the_new_evaluator(node);
         // The timer of a pending alert pauses while its input is down.
         let going_on = "ALERTS_FOR_STATE{alertname='Kept'} or ALERTS_FOR_STATE and on (pod) down";
         let form = query::form_text(&[("query", going_on.to_owned())]);
         let readable = partial(node, &format!("query?{form}")).series().len();
-        let alerts = partial(node, "alerts?").data;
         let alerts = alerts["alerts"].as_array().unwrap();
         let continued = alerts.iter().filter(|alert| alert["activeAt"] == since).count();
         assert!(readable > 20 && continued == readable, "{continued} of {readable}: {alerts:?}");
@@ -192,7 +201,7 @@ fn a_group_that_moves_in_an_outage_fires_no_alert_that_has_ended() {
         send_pods(&nodes[0], "m", 0.0);
         nodes[at].kill();
         pause(60_000);
-        let alerts = partial(&nodes[(at + 1) % 3], "alerts?").data;
+        let alerts = alerts_of_the_new_evaluator(&nodes[(at + 1) % 3]);
         let states = alerts["alerts"].as_array().unwrap().iter().map(|alert| &alert["state"]);
         assert_eq!(states.filter(|state| *state == "firing").count(), 0, "{alerts}");
     });
