@@ -21,9 +21,13 @@ pub struct Heartbeats {
     /// Last round before this term; ours are numbered from here.
     last_round_before: u64,
     round: u64,
+    round_at: Instant,
+    /// A round that takes longer shows that the leader itself has paused.
+    round_max: Duration,
     down_after: Duration,
-    began: Instant,
-    /// Nodes that were down under the previous leader: they get no grace period.
+    /// Since the election or the last pause. Silence before that is not the nodes' fault.
+    grace_since: Instant,
+    /// Nodes that were silent already: they get no grace period.
     down_before: BTreeSet<NodeId>,
     heard: BTreeMap<NodeId, Heard>,
     /// When nodes last answered that they do not know this leader.
@@ -113,8 +117,10 @@ impl Heartbeats {
             term,
             last_round_before,
             round: last_round_before,
+            round_at: Instant::now(),
+            round_max: 2 * timings.heartbeat,
             down_after: timings.down_after,
-            began: Instant::now(),
+            grace_since: Instant::now(),
             down_before,
             heard: BTreeMap::new(),
             unaware: BTreeMap::new(),
@@ -169,6 +175,7 @@ impl Heartbeats {
         }
         self.applied_by_all = self.progress(now, nodes).applied;
         let time = if may_grant { self.time(now, voters) } else { None };
+        self.excuse_pause(now, nodes);
         let live = self.live(now, nodes);
         let able = nodes
             .iter()
@@ -299,18 +306,25 @@ impl Heartbeats {
         self.clock.advance_among(now, &mut voters_ms, &others_ms)
     }
 
-    /// Nodes that answered within `down_after`, or are in the grace period after an election.
+    /// Begins a grace period if the leader has paused, because it asked nobody in that time.
+    fn excuse_pause(&mut self, now: Instant, nodes: &BTreeSet<NodeId>) {
+        let began = std::mem::replace(&mut self.round_at, now);
+        if now.saturating_duration_since(began) <= self.round_max {
+            return;
+        }
+        // The pause may have lost the answers to the last round.
+        let was_heard = |id| self.heard.get(id).is_some_and(|it| it.round + 1 >= self.round);
+        self.down_before = nodes.iter().filter(|id| !was_heard(*id)).copied().collect();
+        self.grace_since = now;
+    }
+
+    /// Nodes that answered within `down_after`, or are in a grace period.
     fn live(&self, now: Instant, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        nodes
-            .iter()
-            .filter(|id| match self.heard.get(id) {
-                Some(heard) => now.saturating_duration_since(heard.at) < self.down_after,
-                None => {
-                    let grace = now.saturating_duration_since(self.began) < self.down_after;
-                    grace && !self.down_before.contains(id)
-                }
-            })
-            .copied()
-            .collect()
+        let is_recent = |at| now.saturating_duration_since(at) < self.down_after;
+        let is_live = |id: &&NodeId| {
+            self.heard.get(id).is_some_and(|heard| is_recent(heard.at))
+                || is_recent(self.grace_since) && !self.down_before.contains(id)
+        };
+        nodes.iter().filter(is_live).copied().collect()
     }
 }

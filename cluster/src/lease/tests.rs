@@ -222,6 +222,33 @@ async fn a_node_is_down_after_three_silent_seconds_and_back_on_its_first_answer(
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_pause_of_the_leader_takes_no_node_down() {
+    // The answers of the round before the pause arrive, or the pause loses them.
+    for before_pause in [&[1, 2, 3][..], &[1]] {
+        let leases = three_leases();
+        let mut leader = leader(1);
+        for (answering, seconds) in [(&[1, 2, 3][..], 1), (before_pause, 5), (&[1, 2], 0)] {
+            round(&mut leader, &leases, answering, 0);
+            pass(seconds).await;
+        }
+        assert_eq!(*leases[&1].live(), nodes(&[1, 2, 3]));
+        round(&mut leader, &leases, &[1, 2, 3], 0);
+        assert_eq!(*leases[&1].live(), nodes(&[1, 2, 3]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_pauses_after_each_round_still_finds_a_node_down() {
+    let leases = three_leases();
+    let mut leader = leader(1);
+    for answering in [&[1, 2, 3][..], &[1, 2], &[1, 2], &[1, 2]] {
+        round(&mut leader, &leases, answering, 0);
+        pass(4).await;
+    }
+    assert_eq!(*leases[&1].live(), nodes(&[1, 2]));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_keeps_who_was_down_and_gives_the_others_grace() {
     let now = Instant::now();
     let mut leader = Heartbeats::new(2, 1 << 24, &Timings::default(), nodes(&[3]));
