@@ -228,7 +228,8 @@ impl Health {
     /// Why this node should get no requests, if its links are the cause.
     pub fn why_cut_off(&self) -> Option<String> {
         let names = self.unreachable().join(", ");
-        self.cut_off().contains(&self.own).then(|| {
+        // The last probe may have missed a node that has since turned out to be down.
+        (!names.is_empty() && self.cut_off().contains(&self.own)).then(|| {
             format!(
                 "it cannot reach {names}, so its writes or queries would fail: check the network"
             )

@@ -45,6 +45,14 @@ fn a_node_lacks_replicas_if_its_links_make_the_difference() {
 }
 
 #[test]
+fn a_node_steps_aside_only_for_a_link_to_a_live_node() {
+    let mut health = health(&[(1, Faults { lacks_replicas: true, ..Faults::default() })], &[1, 2]);
+    assert_eq!(health.why_cut_off(), None);
+    health.broken.insert(NodeId(2), "timeout".to_owned());
+    assert!(health.why_cut_off().is_some());
+}
+
+#[test]
 fn at_most_half_of_the_nodes_step_aside() {
     let lacking = Faults { lacks_replicas: true, ..Faults::default() };
     let table: [(&[u64], &[u64], &[u64]); 3] =
