@@ -10,24 +10,42 @@ const CLOSENESS: i64 = 4;
 
 /// Whether sample `at` is much closer to the previous one than scrapes are to each other.
 pub fn repeats_scrape(times_ms: &[i64], at: usize) -> bool {
-    let distance_ms = |at: usize| times_ms[at].saturating_sub(times_ms[at - 1]);
-    let before = at.saturating_sub(2).max(1)..at;
-    let after = at + 1..times_ms.len().min(at + 3);
     // With three senders, one distance on a side may be short. At the edge of the samples it may
     // be the only one.
-    let is_inside = before.len() == 2 && after.len() == 2;
-    let [before_ms, after_ms] =
-        [before, after].map(|side| side.map(distance_ms).max().unwrap_or(0));
-    let interval_ms = if is_inside { before_ms.min(after_ms) } else { before_ms.max(after_ms) };
-    at > 0 && distance_ms(at) <= interval_ms / CLOSENESS
+    let is_inside = at >= 3 && at + 2 < times_ms.len();
+    let intervals_ms = intervals_around(times_ms, at);
+    is_close(times_ms, at, if is_inside { intervals_ms.min() } else { intervals_ms.max() })
 }
 
 /// Whether a counter falls at sample `at` by too little to have started again in so short a time.
 #[inline]
 pub fn is_false_reset(times_ms: &[i64], at: usize, before: f64, value: f64) -> bool {
-    value < before && at > 0 && {
-        let is_quick = times_ms[at].saturating_sub(times_ms[at - 1]) < DISTANCE_MS_MAX;
-        let kept_share = if is_quick { 0.5 } else { 0.99 };
-        value >= before * kept_share && repeats_scrape(times_ms, at)
-    }
+    value < before
+        && at > 0
+        && match distance_ms(times_ms, at) < DISTANCE_MS_MAX {
+            true => value >= before * 0.5 && repeats_scrape(times_ms, at),
+            false => value >= before * 0.99 && is_among_repeats(times_ms, at),
+        }
+}
+
+/// Whether sample `at` repeats its scrape, and an adjacent scrape is repeated too. One sender can
+/// be irregular once, or resume after a gap.
+fn is_among_repeats(times_ms: &[i64], at: usize) -> bool {
+    let repeats = |at| is_close(times_ms, at, intervals_around(times_ms, at).min());
+    let adjacent = [-3, -2, 2, 3].into_iter().filter_map(|by| at.checked_add_signed(by));
+    repeats(at) && adjacent.filter(|at| *at < times_ms.len()).any(repeats)
+}
+
+/// The longer of the two distances before that of sample `at`, and of the two after it.
+fn intervals_around(times_ms: &[i64], at: usize) -> impl Iterator<Item = i64> {
+    let sides = [at.saturating_sub(2).max(1)..at, at + 1..times_ms.len().min(at + 3)];
+    sides.into_iter().filter_map(|side| side.map(|at| distance_ms(times_ms, at)).max())
+}
+
+fn is_close(times_ms: &[i64], at: usize, interval_ms: Option<i64>) -> bool {
+    at > 0 && interval_ms.is_some_and(|ms| distance_ms(times_ms, at) <= ms / CLOSENESS)
+}
+
+fn distance_ms(times_ms: &[i64], at: usize) -> i64 {
+    times_ms[at].saturating_sub(times_ms[at - 1])
 }

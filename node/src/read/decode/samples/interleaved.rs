@@ -106,6 +106,10 @@ mod tests {
             ("0:900 9999:0 10000:3 20000:9", None),
             ("0:900 10000:910 10050:910 10900:2 20900:9", None),
             ("0:1 100:2 200:3 60000:2 60100:3 60200:4", None),
+            // A gauge of one sender falls slightly: behind a gap, at the end, and between gaps.
+            ("0:900 90000:900 91600:899 93200:900 94800:901", None),
+            ("0:900 1600:900 3200:900 90000:900 91600:899", None),
+            ("0:900 15000:900 30000:900 31600:899 46600:900 61600:900", None),
         ] {
             for has_histograms in [false, true] {
                 let mut columns = Columns::default();
