@@ -15,7 +15,7 @@ use storage::StorageError;
 use storage::block::{LocalBlocks, ReadOptions, SelectionCache, TimeFile, tagged};
 use storage::bucket::{CacheDir, DiskPages};
 use storage::chunk::Packing;
-use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part_erasing, turn_ms};
+use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part, turn_ms};
 use storage::head::Head;
 use ulid::Ulid;
 
@@ -254,7 +254,7 @@ impl Blocks {
             has_turn: &|tenant| waited_ms >= turn_ms(node, tenant, head.window_ms()),
         };
         let tombstones = state.all_tombstones(Effect::Erased, |_| true);
-        let mut part = cut_part_erasing(head, due.id, &mut target, &tombstones);
+        let mut part = cut_part(head, due.id, &mut target, &tombstones);
         if journal::planted!("drop-part-without-block") {
             part = Ok(part.unwrap_or_default());
         }

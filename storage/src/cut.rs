@@ -45,7 +45,7 @@ pub struct CutTarget<'a> {
     pub has_turn: &'a dyn Fn(&TenantName) -> bool,
 }
 
-/// The blocks of a part after [`cut_part_erasing`].
+/// The blocks of a part after [`cut_part`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartBlocks {
     /// All durable blocks of the part, also those of earlier calls.
@@ -56,19 +56,6 @@ pub struct PartBlocks {
     pub waiting: usize,
 }
 
-/// Calls [`cut_part_erasing`] without tombstones.
-///
-/// # Errors
-/// As [`cut_part_erasing`].
-#[deprecated(since = "0.5.0", note = "it keeps deleted samples; use `cut_part_erasing`")]
-pub fn cut_part(
-    head: &Head,
-    id: PartId,
-    target: &mut CutTarget<'_>,
-) -> Result<PartBlocks, StorageError> {
-    cut_part_erasing(head, id, target, &TenantTombstones::new())
-}
-
 /// Writes a block for each tenant of a part whose turn has come, without the samples that
 /// tombstones cover. The part must be durably closed, see [`Head::close_part`]. The call blocks on
 /// the disk.
@@ -76,7 +63,7 @@ pub fn cut_part(
 /// # Errors
 /// `Invalid`: the part is not durably closed. Otherwise the first error of a tenant; the blocks of
 /// the other tenants are written. Do not drop the part; retry.
-pub fn cut_part_erasing(
+pub fn cut_part(
     head: &Head,
     id: PartId,
     target: &mut CutTarget<'_>,

@@ -142,7 +142,7 @@ impl RecountingActor {
             let pairs = owned.pairs(&tenant);
             let mut counts = PairCounts::default();
             if let Some(pairs) = &pairs {
-                head.recount_without(&tenant, tombstones.as_deref(), |_, labels, is_counted| {
+                head.recount(&tenant, tombstones.as_deref(), |_, labels, is_counted| {
                     pairs.server_of(labels).inspect(|server| counts.add(*server));
                     is_counted
                 });
@@ -151,7 +151,7 @@ impl RecountingActor {
             let mut strays = Vec::new();
             let mut scratch = Vec::new();
             let has_deleted =
-                head.recount_without(&tenant, tombstones.as_deref(), |id, labels, is_counted| {
+                head.recount(&tenant, tombstones.as_deref(), |id, labels, is_counted| {
                     let server = pairs.as_ref().and_then(|pairs| pairs.server_of(labels));
                     if server.is_some_and(|server| !counts.is_counted(server)) {
                         return false;

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use storage::block::TimeFile;
 use storage::bucket::compaction::{
     Erasure, Job, RANGE_MS, Retention, Retentions, Rules, expired_local_blocks, other_compactor,
-    plan_erasing,
+    plan_jobs,
 };
 use storage::survey::ForeignSummary;
 
@@ -195,7 +195,7 @@ impl Compactor {
         let confirmed = state.confirmation().into_iter().flat_map(|it| &it.blocks);
         erasure.confirmed = confirmed.flat_map(|id| id.parse()).collect();
         erasure.keeps_expired = self.why_expired_stay().is_some();
-        let jobs = plan_erasing(&self.shipping.index().listing(), &rules, &erasure);
+        let jobs = plan_jobs(&self.shipping.index().listing(), &rules, &erasure);
         let confirmed_ms = state.confirmation().map(|it| it.time_ms);
         Ok(Plan { jobs, rules, checksum, confirmed_ms, keeps_expired: erasure.keeps_expired })
     }

@@ -7,7 +7,7 @@ use storage::StorageError;
 use storage::block::BlockMeta;
 use storage::bucket::compaction::{RANGE_MS, other_compactor};
 use storage::chunk::Packing;
-use storage::merge::disk::{DiskJob, DiskRules, merge_on_disk_packing, plan_disk};
+use storage::merge::disk::{DiskJob, DiskRules, merge_on_disk, plan_disk};
 use storage::merge::packing::plan_packing;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
@@ -139,16 +139,9 @@ impl Blocks {
         let packing = self.packing();
         let staged = self.resources.on_own_thread(async move {
             let dir = local.dir();
-            let staged = merge_on_disk_packing(
-                files,
-                dir,
-                &inputs,
-                result,
-                memory_bytes,
-                &tombstones,
-                packing,
-            )
-            .await;
+            let staged =
+                merge_on_disk(files, dir, &inputs, result, memory_bytes, &tombstones, packing)
+                    .await;
             // The next plan goes on without a damaged block, which heals as any other.
             if let Some(input) = staged.as_ref().err().and_then(|failure| failure.input) {
                 local.verify(input).await;

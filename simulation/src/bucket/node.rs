@@ -136,7 +136,7 @@ impl Node {
             kind: job.kind(),
             tenant: job.tenant.clone(),
             block: job.blocks[0],
-            work: async move { compaction::run_erasing(&job, &context, &[]).await.map(drop) }
+            work: async move { compaction::run_job(&job, &context, &[]).await.map(drop) }
                 .boxed_local(),
         }
     }

@@ -11,7 +11,7 @@ use journal::files::Files;
 use proto::{Epoch, NodeId};
 use storage::StorageError;
 use storage::block::{BlockMeta, LocalBlocks, ReadOptions, SelectionCache};
-use storage::cut::{CutTarget, cut_part_erasing};
+use storage::cut::{CutTarget, cut_part};
 use storage::erase::TenantTombstones;
 use storage::head::{Head, HeadOptions, PartId};
 use ulid::Ulid;
@@ -119,6 +119,6 @@ impl Node {
             },
             has_turn: &|_| true,
         };
-        Ok(cut_part_erasing(&self.head, part, &mut target, &TenantTombstones::new())?.blocks)
+        Ok(cut_part(&self.head, part, &mut target, &TenantTombstones::new())?.blocks)
     }
 }

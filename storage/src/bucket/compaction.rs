@@ -21,11 +21,9 @@ use crate::block::ReadOptions;
 
 pub use super::marks::set_aside;
 pub use family::mixed_blocks;
-pub use plan::{blocks_set_aside, other_compactor, plan_erasing};
+pub use plan::{blocks_set_aside, other_compactor, plan_jobs};
 pub use retention::{Retention, Retentions, expired_local_blocks};
-pub use run::{JobContext, JobError, run_erasing};
-#[allow(deprecated)]
-pub use {plan::plan, run::run};
+pub use run::{JobContext, JobError, run_job};
 
 /// The resolutions of downsampled blocks, milliseconds.
 const DOWNSAMPLED_MS: [i64; 2] = [300_000, 3_600_000];

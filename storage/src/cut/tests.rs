@@ -89,7 +89,7 @@ fn cut(
         },
         has_turn: &|_| true,
     };
-    let part = cut_part_erasing(head, id, &mut target, &TenantTombstones::new()).unwrap();
+    let part = cut_part(head, id, &mut target, &TenantTombstones::new()).unwrap();
     assert_eq!(part.waiting, 0);
     part.blocks
 }
@@ -119,7 +119,7 @@ fn a_tenant_that_fails_keeps_no_other_from_being_cut() {
         has_turn: &|_| true,
     };
     assert!(matches!(
-        cut_part_erasing(&head, id, &mut target, &TenantTombstones::new()),
+        cut_part(&head, id, &mut target, &TenantTombstones::new()),
         Err(StorageError::Io { .. })
     ));
     let tenants: Vec<_> =
@@ -127,10 +127,7 @@ fn a_tenant_that_fails_keeps_no_other_from_being_cut() {
     assert_eq!(tenants, [Some("b".to_owned()), Some("c".to_owned())]);
     let disk: &dyn Files = &files;
     assert_eq!(disk.list(blocks.dir()).unwrap().len(), 2, "nothing unfinished is left");
-    assert_eq!(
-        cut_part_erasing(&head, id, &mut target, &TenantTombstones::new()).unwrap().blocks.len(),
-        3
-    );
+    assert_eq!(cut_part(&head, id, &mut target, &TenantTombstones::new()).unwrap().blocks.len(), 3);
     assert_eq!((blocks.list().len(), samples(&blocks)), (3, 12));
 }
 
@@ -183,7 +180,7 @@ fn a_tenant_is_cut_when_its_turn_has_come() {
             },
             has_turn: &|tenant| tenant.as_str() <= last,
         };
-        let part = cut_part_erasing(&head, id, &mut target, &TenantTombstones::new()).unwrap();
+        let part = cut_part(&head, id, &mut target, &TenantTombstones::new()).unwrap();
         (part.blocks.len(), part.written, part.waiting)
     };
     assert_eq!(cut_up_to("a"), (1, 1, 2));
@@ -242,15 +239,12 @@ fn a_part_that_a_crash_would_open_again_is_not_cut() {
         has_turn: &|_| true,
     };
     assert!(matches!(
-        cut_part_erasing(&head, id, &mut target, &TenantTombstones::new()),
+        cut_part(&head, id, &mut target, &TenantTombstones::new()),
         Err(StorageError::Invalid(_))
     ));
     assert!(head.drop_part(id).is_err());
     commit(&head);
-    assert_eq!(
-        cut_part_erasing(&head, id, &mut target, &TenantTombstones::new()).unwrap().blocks.len(),
-        1
-    );
+    assert_eq!(cut_part(&head, id, &mut target, &TenantTombstones::new()).unwrap().blocks.len(), 1);
 }
 
 #[test]

@@ -53,17 +53,11 @@ impl Partition {
 }
 
 impl Head {
-    /// Calls [`Head::recount_without`] without tombstones.
-    #[deprecated(since = "0.5.0", note = "it counts deleted series; use `recount_without`")]
-    pub fn recount(&self, tenant: &TenantName, counts: impl FnMut(SeriesId, &[u8], bool) -> bool) {
-        self.recount_without(tenant, None, counts);
-    }
-
     /// Decides anew which series of a tenant count against its limit. `counts` gets the ID and
     /// the canonical labels of each, and whether it has counted so far. After a restart all count.
     /// A series does not count if all its samples are deleted. Returns whether there is such a
     /// series.
-    pub fn recount_without(
+    pub fn recount(
         &self,
         tenant: &TenantName,
         tombstones: Option<&Tombstones>,

@@ -138,33 +138,9 @@ impl StagedBlock {
     }
 }
 
-/// Calls [`merge_on_disk_erasing`] without tombstones.
-#[deprecated(since = "0.5.0", note = "it keeps deleted samples; use `merge_on_disk_erasing`")]
-pub async fn merge_on_disk(
-    files: Arc<dyn Files>,
-    dir: &Path,
-    inputs: &[Arc<BlockMeta>],
-    ulid: Ulid,
-    memory_bytes: u64,
-) -> Result<StagedBlock, MergeError> {
-    merge_on_disk_erasing(files, dir, inputs, ulid, memory_bytes, &[]).await
-}
-
 /// Writes the result of a [`DiskJob::Merge`] of blocks in `dir`, without the samples that the
 /// tombstones of its tenant cover. It blocks between awaits.
-pub async fn merge_on_disk_erasing(
-    files: Arc<dyn Files>,
-    dir: &Path,
-    inputs: &[Arc<BlockMeta>],
-    ulid: Ulid,
-    memory_bytes: u64,
-    tombstones: &[Tombstone],
-) -> Result<StagedBlock, MergeError> {
-    merge_on_disk_packing(files, dir, inputs, ulid, memory_bytes, tombstones, Packing::Off).await
-}
-
-/// [`merge_on_disk_erasing`], whose result may be a packed block.
-pub async fn merge_on_disk_packing(
+pub async fn merge_on_disk(
     files: Arc<dyn Files>,
     dir: &Path,
     inputs: &[Arc<BlockMeta>],

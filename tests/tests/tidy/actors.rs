@@ -1,4 +1,4 @@
-//! Who may change the head and the bucket. The released functions of `storage` cannot enforce it.
+//! Who may change the head and the bucket.
 
 use super::*;
 
@@ -10,7 +10,7 @@ const NEED_A_PERMIT: [&str; 10] = [
     " set_aside(",
     ".remove_set_aside(",
     "local.remove_leftovers(",
-    "run_erasing(",
+    "run_job(",
     ".run(store",
     " upload(store",
     ".start_afresh(",

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use cluster::state::Effect;
 use rand::RngExt;
 use storage::bucket::compaction::{
-    Job, JobContext, JobError, Rules, blocks_set_aside, run_erasing, set_aside,
+    Job, JobContext, JobError, Rules, blocks_set_aside, run_job, set_aside,
 };
 use storage::merge::Workplace;
 use tokio::time::{Duration, Instant};
@@ -211,6 +211,6 @@ async fn run_one(
     let job = job.clone();
     let tombstones = compactor.cluster.state().tombstones(&job.tenant, Effect::Erased);
     let tombstones = [tombstones.unwrap_or_default().all(), &compactor.cutoffs_of(&job)].concat();
-    let running = async move { run_erasing(&job, &context, &tombstones).await };
+    let running = async move { run_job(&job, &context, &tombstones).await };
     compactor.resources.on_own_thread(running).await?
 }

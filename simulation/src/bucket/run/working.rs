@@ -2,9 +2,7 @@
 
 use std::task::Poll;
 
-use storage::bucket::compaction::{
-    Erasure, JobError, expired_local_blocks, plan_erasing, set_aside,
-};
+use storage::bucket::compaction::{Erasure, JobError, expired_local_blocks, plan_jobs, set_aside};
 
 use super::{NODES, Run};
 use crate::bucket::model::{DAY_MS, HOUR_MS, options};
@@ -32,7 +30,7 @@ impl Run {
         let rules = self.rules();
         let node = &self.nodes[number];
         let mut tasks = Vec::new();
-        for job in plan_erasing(&node.index.listing(), &rules, &Erasure::default()) {
+        for job in plan_jobs(&node.index.listing(), &rules, &Erasure::default()) {
             let place = self.random.index(tasks.len() + 1);
             tasks.insert(place, node.job(job, &rules, self.random.bits()));
         }

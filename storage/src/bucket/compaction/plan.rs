@@ -21,15 +21,9 @@ pub(super) const UPLOAD_MS_MAX: i64 = 48 * HOUR_MS;
 /// Another compactor counts as working for so long after its last result.
 const OTHER_COMPACTOR_MS: i64 = 72 * HOUR_MS;
 
-/// Calls [`plan_erasing`] without deletions.
-#[deprecated(since = "0.5.0", note = "it ignores deleted series; use `plan_erasing`")]
-pub fn plan(listing: &Listing, rules: &Rules) -> Vec<Job> {
-    plan_erasing(listing, rules, &Erasure::default())
-}
-
 /// The jobs that are due, including those that erase deleted samples. Each tenant's oldest range
 /// goes first, and tenants take turns.
-pub fn plan_erasing(listing: &Listing, rules: &Rules, erasure: &Erasure) -> Vec<Job> {
+pub fn plan_jobs(listing: &Listing, rules: &Rules, erasure: &Erasure) -> Vec<Job> {
     let mut jobs = Vec::new();
     for family in families(listing, rules) {
         let retention = rules.retention_of(&family.tenant);

@@ -49,15 +49,9 @@ impl From<StorageError> for JobError {
     }
 }
 
-/// Calls [`run_erasing`] without tombstones.
-#[deprecated(since = "0.5.0", note = "it keeps deleted samples; use `run_erasing`")]
-pub async fn run(job: &Job, context: &JobContext) -> Result<u64, JobError> {
-    run_erasing(job, context, &[]).await
-}
-
 /// Runs a job, and returns the bytes of the block that it wrote. That block lacks the samples that
 /// the tombstones cover. The job may be canceled at any await.
-pub async fn run_erasing(
+pub async fn run_job(
     job: &Job,
     context: &JobContext,
     tombstones: &[Tombstone],

@@ -101,7 +101,7 @@ impl World {
     }
 
     async fn plan(&self) -> Vec<Job> {
-        plan_erasing(&*self.list().await, &self.rules, &Erasure::default())
+        plan_jobs(&*self.list().await, &self.rules, &Erasure::default())
     }
 
     async fn kinds(&self) -> Vec<&'static str> {
@@ -122,7 +122,7 @@ impl World {
         let ulid = self.draw();
         let context =
             JobContext { bucket: self.bucket.clone(), place, rules: self.rules.clone(), ulid };
-        if let Err(JobError { block: Some(block), error }) = run_erasing(job, &context, &[]).await {
+        if let Err(JobError { block: Some(block), error }) = run_job(job, &context, &[]).await {
             set_aside(store.as_ref(), block, &error.to_string(), 0).await.unwrap();
         }
     }

@@ -51,13 +51,14 @@ impl Disk {
             DiskJob::Merge(inputs) => {
                 self.drawn += 1;
                 let files = Arc::new(self.files.clone());
-                let merge = merge_on_disk_erasing(
+                let merge = merge_on_disk(
                     files,
                     Path::new(DIR),
                     &inputs,
                     Ulid(self.drawn),
                     1 << 20,
                     &[],
+                    Packing::Off,
                 );
                 let staged = futures::executor::block_on(merge).map_err(|failed| failed.error)?;
                 self.blocks.add(staged.publish()?.ulid).map(drop)
@@ -150,7 +151,7 @@ fn a_read_that_loses_its_blocks_to_a_merge_finds_the_result() {
     let disk = Disk::with([0, 2]);
     let files = Arc::new(disk.files.clone());
     let inputs = disk.blocks.list();
-    let merge = merge_on_disk_erasing(files, Path::new(DIR), &inputs, Ulid(3), 1 << 20, &[]);
+    let merge = merge_on_disk(files, Path::new(DIR), &inputs, Ulid(3), 1 << 20, &[], Packing::Off);
     futures::executor::block_on(merge).unwrap().publish().unwrap();
     let blocks = Arc::new(disk.blocks);
     DISK.set(Some(blocks.clone()));

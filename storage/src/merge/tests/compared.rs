@@ -5,7 +5,7 @@ use proto::tombstones::Tombstone;
 
 use super::*;
 use crate::chunk::Packing;
-use crate::merge::disk::{DiskJob, merge_on_disk_packing};
+use crate::merge::disk::{DiskJob, merge_on_disk};
 use crate::merge::packing::{StandardCopy, plan_packing};
 
 fn tombstone(name: &str, start_ms: i64, end_ms: i64) -> Tombstone {
@@ -77,8 +77,7 @@ async fn pack(fixture: &Fixture, inputs: &[Arc<BlockMeta>], number: u128) -> Arc
     let deleted = [tombstone("up", 500, 599)];
     let disk = fixture.disk.clone();
     let dir = Path::new(BLOCKS);
-    let staged =
-        merge_on_disk_packing(disk, dir, inputs, ulid(number), 1 << 20, &deleted, Packing::Always);
+    let staged = merge_on_disk(disk, dir, inputs, ulid(number), 1 << 20, &deleted, Packing::Always);
     Arc::new(staged.await.unwrap().publish().unwrap())
 }
 

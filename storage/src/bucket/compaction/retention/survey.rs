@@ -7,7 +7,7 @@ use proto::TenantName;
 
 use super::{Retention, Retentions};
 use crate::block::ReadOptions;
-use crate::bucket::compaction::{Erasure, Job, Rules, Work, plan_erasing};
+use crate::bucket::compaction::{Erasure, Job, Rules, Work, plan_jobs};
 use crate::bucket::listing::{ListedBlock, Listing};
 use crate::bucket::marks::Reason;
 use crate::bucket::origin::Origin;
@@ -102,7 +102,7 @@ impl Listing {
     /// The blocks that jobs would delete now if an operator confirmed them.
     pub fn confirmable(&self, rules: &Rules, blocks_max: usize) -> Confirmable {
         let all = Erasure { confirmed: self.ulids().collect(), ..Erasure::default() };
-        let jobs = plan_erasing(self, rules, &all);
+        let jobs = plan_jobs(self, rules, &all);
         let mut expired = Vec::new();
         for job in jobs.iter().filter(|job| matches!(job.work, Work::DeleteConfirmed { .. })) {
             expired.extend(job.blocks.iter().map(|ulid| (&job.tenant, &self.blocks[ulid])));

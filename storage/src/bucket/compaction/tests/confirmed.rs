@@ -15,7 +15,7 @@ impl World {
     }
 
     async fn plan_with(&self, erasure: &Erasure) -> Vec<Job> {
-        plan_erasing(&*self.list().await, &self.rules, erasure)
+        plan_jobs(&*self.list().await, &self.rules, erasure)
     }
 
     async fn confirm(&self) -> Erasure {
