@@ -19,7 +19,7 @@ use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part, turn_ms};
 use storage::head::Head;
 use ulid::Ulid;
 
-use crate::config::{NodeConfig, retention_ms};
+use crate::config::{Config, retention_ms};
 use crate::env::{Env, Threads, run_blocking};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
@@ -112,7 +112,7 @@ pub struct Blocks {
 impl Blocks {
     /// Opens the local blocks. `bucket` is where they are uploaded.
     pub async fn open(
-        config: &NodeConfig,
+        config: &Config,
         env: &Env,
         cluster: &Cluster,
         bucket: Option<OpenBucket>,

@@ -53,37 +53,17 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 
-use crate::config::Config;
 use crate::{bench, demo};
 
 pub use error::CliError;
-pub use node::{RunFuture, RunNode};
-
-/// What the command line needs from the process around it.
-pub struct Process {
-    /// Runs a node until a signal stops it.
-    pub run_node: RunNode,
-    /// Milliseconds since 1970.
-    pub wall_clock_ms: fn() -> i64,
-}
-
-/// Like [`main_with`], but a node gets only a [`NodeConfig`](crate::config::NodeConfig). It refuses
-/// to start with a setting that this type cannot hold.
-pub fn main(process: Process) -> ExitCode {
-    main_with(&|config| node::run_released(config, process.run_node), process.wall_clock_ms)
-}
 
 /// Runs the command that the arguments of the process ask for.
-pub fn main_with(run_node: &dyn Fn(Config) -> RunFuture, wall_clock_ms: fn() -> i64) -> ExitCode {
+pub fn main(wall_clock_ms: fn() -> i64) -> ExitCode {
     crate::client::tls::install_provider();
-    run(std::env::args_os(), run_node, wall_clock_ms)
+    run(std::env::args_os(), wall_clock_ms)
 }
 
-fn run(
-    arguments: impl IntoIterator<Item = OsString>,
-    run_node: &dyn Fn(Config) -> RunFuture,
-    wall_clock_ms: fn() -> i64,
-) -> ExitCode {
+fn run(arguments: impl IntoIterator<Item = OsString>, wall_clock_ms: fn() -> i64) -> ExitCode {
     let mut arguments = Vec::from_iter(arguments);
     if arguments.get(1).is_some_and(|first| first == "help") {
         arguments.remove(1);
@@ -109,7 +89,7 @@ fn run(
             ("query", rest) => bench::query::main(passed_on(rest), wall_clock_ms),
             (_, rest) => bench::main(passed_on(rest), wall_clock_ms),
         },
-        ("node", arguments) => finish(node::run(arguments, run_node)),
+        ("node", arguments) => finish(node::run(arguments)),
         ("rules", arguments) => rules::run(arguments, wall_clock_ms),
         ("config", arguments) => {
             finish(settings::text_of(arguments, wall_clock_ms()).and_then(|text| print(&text)))

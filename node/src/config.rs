@@ -42,12 +42,12 @@ pub(crate) use self::file::{matching, matching_in, read_bytes, read_file};
 pub(crate) use self::layers::LOGIN_VARIABLE;
 pub use self::layers::{FILE_BYTES_MAX, Given, Inputs, Layer};
 pub use self::log::{LogConfig, LogFormat, LogLevel};
-pub use self::node::{NodeConfig, Roles};
+pub use self::node::Roles;
 pub(crate) use self::query::DEFAULT_REPLICA_LABELS;
 pub use self::query::QueryConfig;
 pub use self::receive::{DECODED_FACTOR, ReceiveConfig, TenantField};
 pub use self::reference::flags_page;
-pub(crate) use self::rule_objects::RuleObjectsConfig;
+pub use self::rule_objects::RuleObjectsConfig;
 pub(crate) use self::rules::alertmanager_url;
 pub use self::rules::{RulePattern, RulesConfig};
 pub use self::tsdb::{HeadConfig, TsdbConfig};
@@ -66,67 +66,6 @@ pub(crate) fn millis(duration: std::time::Duration) -> i64 {
 }
 
 /// A retention of 0 means for ever.
-pub(crate) fn retention_ms(config: &NodeConfig) -> i64 {
+pub(crate) fn retention_ms(config: &Config) -> i64 {
     if config.tsdb.retention.is_zero() { i64::MAX } else { millis(config.tsdb.retention) }
-}
-
-/// Like [`Config::load`], but without the settings that [`NodeConfig`] lacks.
-pub fn load(inputs: &Inputs<'_>) -> Result<NodeConfig, ConfigError> {
-    Ok(Config::load(inputs)?.node)
-}
-
-impl Default for NodeConfig {
-    /// See [`Config::default`].
-    fn default() -> NodeConfig {
-        Config::default().node
-    }
-}
-
-impl NodeConfig {
-    /// See [`Config::settings`].
-    pub fn settings(&self) -> Vec<Effective> {
-        Config::from(self.clone()).settings()
-    }
-
-    /// See [`Config::settings_to_show`].
-    pub fn settings_to_show(&self) -> Vec<Effective> {
-        Config::from(self.clone()).settings_to_show()
-    }
-
-    /// A sentence for each given setting that is deprecated, changes nothing, or does less than it
-    /// seems to.
-    pub fn warnings(&self) -> Vec<String> {
-        let mut warnings = self.without_effect();
-        warnings.extend(node::hidden_labels(self));
-        warnings.extend(receive::beyond_records(self));
-        if self.roles.receive && !self.roles.rule && !self.rules.files.is_empty() {
-            warnings.push(
-                "--rule-file is set, but --role lacks rule: only other nodes evaluate".to_owned(),
-            );
-        }
-        if self.head.series_max.is_some() {
-            warnings.push(format!(
-                "--head.series-max is deprecated: replace it with --head.bytes-max={}, which is \
-                 the limit in effect",
-                value::size_text(self.head.bytes_max)
-            ));
-        }
-        warnings
-    }
-
-    /// A sentence for each given setting that changes nothing.
-    pub fn without_effect(&self) -> Vec<String> {
-        let settings = [
-            ("--role=store", self.roles.store),
-            ("--min-time", self.store.min_time.is_some()),
-            ("--max-time", self.store.max_time.is_some()),
-        ];
-        settings
-            .into_iter()
-            .filter(|(_, is_given)| *is_given)
-            .map(|(setting, _)| {
-                format!("{setting} changes nothing: all nodes read the bucket for what only it has")
-            })
-            .collect()
-    }
 }

@@ -33,4 +33,3 @@ mod tracking;
 pub mod write;
 
 pub use error::NodeError;
-pub use process::{run_node, run_node_with};

@@ -2,8 +2,7 @@
 
 use std::process::ExitCode;
 
-use node::cli::{self, RunFuture};
-use node::config::Config;
+use node::cli;
 use node::env::wall_clock_ms;
 
 #[global_allocator]
@@ -17,9 +16,5 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 static ALLOCATOR_SETTINGS: &[u8; 43] = b"background_thread:true,dirty_decay_ms:1000\0";
 
 fn main() -> ExitCode {
-    cli::main_with(&run_node, wall_clock_ms)
-}
-
-fn run_node(config: Config) -> RunFuture {
-    Box::pin(async { Ok(node::run_node_with(config).await?) })
+    cli::main(wall_clock_ms)
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use journal::files::{Files, OsFiles};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-use crate::config::{Config, NodeConfig};
+use crate::config::Config;
 use crate::env::{Reloads, watch_memory};
 use crate::error::NodeError;
 use crate::run::Node;
@@ -21,12 +21,7 @@ pub(crate) use ownership::Owner;
 use running_queries::RunningQueries;
 
 /// Runs a node until it is told to stop: the whole of `granary node`.
-pub async fn run_node(config: NodeConfig) -> Result<(), NodeError> {
-    run_node_with(config.into()).await
-}
-
-/// Like [`run_node`], with the settings that were added after 0.3.
-pub async fn run_node_with(config: Config) -> Result<(), NodeError> {
+pub async fn run_node(config: Config) -> Result<(), NodeError> {
     // First of all: the first process of a container ignores signals that have no handler.
     let mut stop = [listen(SignalKind::terminate())?, listen(SignalKind::interrupt())?];
     let hangup = listen(SignalKind::hangup())?;

@@ -22,9 +22,6 @@ pub struct Readiness {
     tightness: Mutex<Tightness>,
 }
 
-// Releases up to 0.6 had this trait. The reference to the head would remove it, but is only read.
-impl std::panic::UnwindSafe for Readiness {}
-
 impl Readiness {
     /// Not ready, for this reason.
     pub fn starting(reason: &str) -> Readiness {

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 use self::board::Board;
 use self::objects::ObjectsView;
 use self::source::Turns;
-use crate::config::{Config, NodeConfig, RuleObjectsConfig, RulesConfig, millis};
+use crate::config::{Config, RuleObjectsConfig, RulesConfig, millis};
 use crate::env::{Env, Kubernetes};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
@@ -100,7 +100,7 @@ pub(crate) struct RulerParts {
 }
 
 /// Queries of rules that run at the same time.
-pub(crate) fn slots(config: &NodeConfig) -> u64 {
+pub(crate) fn slots(config: &Config) -> u64 {
     (config.query.concurrent_max as u64 / 4).max(4)
 }
 

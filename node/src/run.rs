@@ -17,7 +17,7 @@ use crate::actors::root::Actors;
 use crate::actors::{Services, Times, cut, replication, settings};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket_from};
-use crate::config::{Config, NodeConfig, RuleObjectsConfig, millis, retention_ms};
+use crate::config::{Config, RuleObjectsConfig, millis, retention_ms};
 use crate::damage::JournalDamage;
 use crate::env::{Env, GrpcListener, Incoming, Kubernetes, LoadedFiles, Reloads, run_blocking};
 use crate::error::NodeError;
@@ -87,12 +87,7 @@ struct Listeners {
 
 impl Node {
     /// Starts a node. It answers `/-/healthy` at once and gets ready in the background.
-    pub async fn start(config: NodeConfig, env: Env) -> Result<Node, NodeError> {
-        Node::start_with(config.into(), env).await
-    }
-
-    /// Like [`Node::start`], with the settings that were added after 0.3.
-    pub async fn start_with(config: Config, env: Env) -> Result<Node, NodeError> {
+    pub async fn start(config: Config, env: Env) -> Result<Node, NodeError> {
         let endpoints = EndpointsFile::open(&config).map_err(NodeError::Config)?;
         Node::start_with_reloads(config, env, None, Arc::new(endpoints)).await
     }

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::config::NodeConfig;
+use node::config::Config;
 use turmoil::Sim;
 
 use crate::error::SimulationError;
@@ -35,15 +35,13 @@ pub struct Fleet {
 }
 
 /// The settings that all runs share.
-pub fn base_config(name: &str, seeds: &[String], bootstrap_expect: usize) -> NodeConfig {
-    let mut config = NodeConfig {
-        node_name: name.to_owned(),
-        http_address: on_any_address(HTTP_PORT),
-        grpc_address: on_any_address(GRPC_PORT),
-        remote_write_address: on_any_address(WRITE_PORT),
-        thanos_address: Some(on_any_address(THANOS_PORT)),
-        ..NodeConfig::default()
-    };
+pub fn base_config(name: &str, seeds: &[String], bootstrap_expect: usize) -> Config {
+    let mut config = Config::default();
+    config.node_name = name.to_owned();
+    config.http_address = on_any_address(HTTP_PORT);
+    config.grpc_address = on_any_address(GRPC_PORT);
+    config.remote_write_address = on_any_address(WRITE_PORT);
+    config.thanos_address = Some(on_any_address(THANOS_PORT));
     config.tsdb.path = "/data".into();
     config.cluster.advertise_address = format!("{name}:{GRPC_PORT}");
     config.cluster.seeds = seeds.to_vec();

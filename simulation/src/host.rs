@@ -1,15 +1,13 @@
 //! A host. Its disk, clock and settings outlive the processes of its node.
 
 use std::collections::BTreeSet;
-use std::ffi::OsString;
-use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster::Cluster;
 use node::blocks::shipping::Shipping;
-use node::config::{Config, Inputs, Layer, NodeConfig};
+use node::config::Config;
 use node::damage::JournalDamage;
 use node::env::{Alertmanager, Env, LoadedFiles};
 use node::readiness::Readiness;
@@ -146,9 +144,7 @@ pub struct Machine {
 pub struct Host {
     /// Its name in the network and that of its node.
     pub name: String,
-    pub config: NodeConfig,
-    /// Variables for the settings that `config` lacks.
-    pub environment: Vec<(OsString, OsString)>,
+    pub config: Config,
     /// What tenants may send.
     pub limits: Arc<Limits>,
     pub hashrings: Arc<HashringsFile>,
@@ -194,7 +190,7 @@ pub struct Fixed {
 
 impl Host {
     pub fn new(
-        config: NodeConfig,
+        config: Config,
         limits: Arc<Limits>,
         bucket: Arc<dyn ObjectStore>,
         machine: Machine,
@@ -204,7 +200,6 @@ impl Host {
         Host {
             name: config.node_name.clone(),
             config,
-            environment: Vec::new(),
             limits,
             hashrings: Arc::default(),
             rule_files: Arc::default(),
@@ -334,7 +329,7 @@ impl Host {
         let seed = Random::new(self.seed ^ start.rotate_left(32)).bits();
         // The first process has nothing to read.
         self.slowness.set_starting(start > 0);
-        let mut config = self.whole_config();
+        let mut config = self.config.clone();
         config.splits_all_queries = Random::new(self.seed).percent(SPLITTING_PERCENT);
         if Random::new(!seed).percent(PACKING_PERCENT) {
             config.packing = Packing::Always;
@@ -359,7 +354,7 @@ impl Host {
             config = fixed.config;
             env.bucket = fixed.bucket;
         }
-        let started = Node::start_with(config, env).await;
+        let started = Node::start(config, env).await;
         self.slowness.set_starting(false);
         match started {
             Ok(node) => self.serve(node, start).await,
@@ -367,19 +362,6 @@ impl Host {
         }
         self.stop_running();
         self.ended.store(true, Ordering::Relaxed);
-    }
-
-    fn whole_config(&self) -> Config {
-        let inputs = Inputs {
-            flags: Layer::new(),
-            environment: self.environment.clone(),
-            host_name: self.name.clone(),
-            memory_bytes: 8 << 30,
-            read: &|_| Err(io::ErrorKind::NotFound.into()),
-        };
-        let mut config = Config::load(&inputs).expect("valid variables");
-        *config = self.config.clone();
-        config
     }
 
     fn stop_running(&self) {

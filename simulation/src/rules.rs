@@ -144,7 +144,7 @@ impl Run {
                 Vec::from_iter(alertmanagers.clone().map(|one| one as Arc<dyn Alertmanager>));
             if let Some(server) = &api_server {
                 host.api_server = server.clone();
-                host.environment.push(("GRANARY_RULES_KUBERNETES".into(), "true".into()));
+                host.config.rule_objects.is_enabled = true;
             }
             fleet.add(Arc::new(host));
         }

@@ -6,7 +6,7 @@ use super::Services;
 use super::cutting::tick;
 use crate::blocks::agreed::leased_ms;
 use crate::blocks::shipping::kept_min;
-use crate::config::NodeConfig;
+use crate::config::Config;
 
 /// Longest time between two checks for expired blocks.
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
@@ -19,7 +19,7 @@ pub(super) fn interval(tick: Duration) -> Duration {
 /// Longest time that an expired block may stay on disk: two checks, of which the first finds it in
 /// the bucket, plus the time until no node uses a list without it. It starts again when the node
 /// restarts, gets its lease back, or the bucket fails.
-pub fn removal_delay_max(config: &NodeConfig) -> Duration {
+pub fn removal_delay_max(config: &Config) -> Duration {
     interval(tick(config.tsdb.window_grace)) * 2 + kept_min(config)
 }
 

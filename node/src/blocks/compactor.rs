@@ -22,7 +22,7 @@ use super::expiry::ExpiryClock;
 use super::jobs::{Resources, Running, Staging};
 use super::permit::{Obstacle, PlanJobs};
 use super::shipping::{Shipping, kept_min};
-use crate::config::{CompactMode, NodeConfig, millis};
+use crate::config::{CompactMode, Config, millis};
 use crate::env::Env;
 use crate::tenants::limits_file::Limits;
 
@@ -75,7 +75,7 @@ pub(crate) struct Plan {
 
 impl Compactor {
     pub(super) fn new(
-        config: &NodeConfig,
+        config: &Config,
         env: &Env,
         cluster: &Cluster,
         shipping: Arc<Shipping>,

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
-use crate::config::NodeConfig;
+use crate::config::Config;
 use crate::env::{Env, Threads};
 
 /// No further job of a round begins after this time, so that the plan stays fresh.
@@ -38,7 +38,7 @@ pub(crate) struct Resources {
 }
 
 impl Resources {
-    pub(super) fn new(config: &NodeConfig, env: &Env) -> Resources {
+    pub(super) fn new(config: &Config, env: &Env) -> Resources {
         let threads = env.threads.clone();
         let pause = Arc::new(move |time| threads.pause(time));
         Resources {
@@ -89,7 +89,7 @@ impl Resources {
 pub(super) struct Staging(tokio::sync::Mutex<PathBuf>);
 
 impl Staging {
-    pub(super) fn of(config: &NodeConfig) -> Staging {
+    pub(super) fn of(config: &Config) -> Staging {
         Staging(config.tsdb.path.join("compaction").into())
     }
 

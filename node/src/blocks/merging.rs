@@ -16,7 +16,7 @@ use super::Blocks;
 use super::agreed::leased_ms;
 use super::jobs::{JobKey, ROUND_MAX, Retries};
 use super::permit::{PlanMerges, Replace};
-use crate::config::{CompactMode, NodeConfig, millis};
+use crate::config::{CompactMode, Config, millis};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 use crate::metrics::Metrics;
@@ -36,7 +36,7 @@ pub(super) struct DiskMerges {
 
 impl DiskMerges {
     /// `None` if they are off.
-    pub(super) fn of(config: &NodeConfig) -> Option<DiskMerges> {
+    pub(super) fn of(config: &Config) -> Option<DiskMerges> {
         let retention = config.tsdb.retention;
         let retention_ms = if retention.is_zero() { i64::MAX } else { millis(retention) };
         let range_ms = config.debug.compact_range.map(millis);

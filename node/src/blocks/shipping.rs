@@ -19,7 +19,7 @@ use ulid::Ulid;
 use super::jobs::{Resources, Running};
 use super::listings::{LIST_AGE_INTERVALS_MAX, Listings, NEW_MS_MIN, TIME_SKEW_MAX};
 use super::permit::{Expire, Permit, Upload};
-use crate::config::NodeConfig;
+use crate::config::Config;
 use crate::env::{Env, Threads, run_blocking};
 use crate::metrics::{Metrics, ResultLabels};
 use crate::read::stored::ListStanding;
@@ -34,13 +34,13 @@ const UPLOADS_MAX: usize = 4;
 
 /// Maximum age of a bucket listing. An older one is stale: it may lack blocks that left the nodes'
 /// disks.
-pub fn list_age_max(config: &NodeConfig) -> Duration {
+pub fn list_age_max(config: &Config) -> Duration {
     config.store.sync_interval * LIST_AGE_INTERVALS_MAX
 }
 
 /// How long a block stays on the disks after it is in the bucket. Then every node has it in its
 /// list, or knows that its list is stale.
-pub fn kept_min(config: &NodeConfig) -> Duration {
+pub fn kept_min(config: &Config) -> Duration {
     list_age_max(config) + TIME_SKEW_MAX
 }
 
@@ -110,7 +110,7 @@ impl ListStanding for Shipping {
 impl Shipping {
     /// Uploads local blocks to a bucket.
     pub fn new(
-        config: &NodeConfig,
+        config: &Config,
         env: &Env,
         cluster: &Cluster,
         local: &Arc<LocalBlocks>,

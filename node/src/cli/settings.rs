@@ -60,7 +60,7 @@ pub(super) fn text_of(arguments: &ArgMatches, now_ms: i64) -> Result<String, Cli
             let config = load(arguments)?;
             let limits = check_files(&config)?;
             let mut lines = vec!["the configuration is valid".to_owned()];
-            lines.extend(config.all_warnings());
+            lines.extend(config.warnings());
             print(&(lines.join("\n") + "\n"))?;
             match arguments.get_flag("preview") {
                 true => preview::text_of(arguments, &config, &limits, now_ms),
@@ -90,7 +90,9 @@ fn is_list(name: &str) -> bool {
 fn as_json(config: &Config) -> String {
     let mut object = serde_json::Map::new();
     // Since 0.1 the key `objstore.config` is there for a bucket from a file, too.
-    let bucket = config.node.settings_to_show().into_iter().find(|(n, _)| *n == "objstore.config");
+    let mut inline = config.clone();
+    inline.bucket_file.clear();
+    let bucket = inline.settings_to_show().into_iter().find(|(n, _)| *n == "objstore.config");
     for (name, mut values) in config.settings_to_show().into_iter().chain(bucket) {
         let value = match is_list(name) {
             true => serde_json::Value::from(values),
@@ -121,18 +123,17 @@ fn as_yaml(settings: &[Effective]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::NodeConfig;
 
     #[test]
     fn what_is_printed_is_a_configuration_file() {
-        let config = NodeConfig::default();
+        let config = Config::default();
         let yaml = as_yaml(&config.settings_to_show());
         assert!(yaml.contains("tsdb.retention: \"15d\"\n"), "{yaml}");
         assert!(yaml.contains("role: [\"receive\", \"query\", \"compact\", \"rule\"]\n"), "{yaml}");
         let environment = vec![("GRANARY_CONFIG_FILE".into(), "printed.yml".into())];
         let host_name = "other".to_owned();
         let memory_bytes = 1 << 30;
-        let loaded = crate::config::load(&Inputs {
+        let loaded = Config::load(&Inputs {
             flags: Layer::new(),
             environment,
             host_name,

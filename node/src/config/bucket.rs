@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use storage::objstore::ObjstoreConfig;
 
+use super::Config;
 use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting, Values};
@@ -11,7 +12,6 @@ use super::value::{
     duration, duration_text, not_empty, path, path_text, size, size_or_zero, size_text, switch,
     time_bound,
 };
-use super::{Config, NodeConfig};
 
 /// Smallest part that S3 takes.
 pub(crate) const PART_BYTES_MIN: u64 = 5 << 20;
@@ -189,7 +189,7 @@ pub(super) const BUCKET: Section = Section {
     ],
 };
 
-fn check(config: &NodeConfig) -> Result<(), ConfigError> {
+fn check(config: &Config) -> Result<(), ConfigError> {
     let part = config.store.part_bytes;
     if !(PART_BYTES_MIN..=PART_BYTES_MAX).contains(&part) {
         return refuse(format!(
@@ -202,7 +202,7 @@ fn check(config: &NodeConfig) -> Result<(), ConfigError> {
 }
 
 /// Each node of a cluster with a directory of its own as the bucket would miss what others upload.
-fn check_directory(config: &NodeConfig) -> Result<(), ConfigError> {
+fn check_directory(config: &Config) -> Result<(), ConfigError> {
     let BucketConfig::Objstore(yaml) = &config.bucket else { return Ok(()) };
     // A configuration that cannot be read is refused when the bucket is opened.
     let is_directory = ObjstoreConfig::parse(yaml).is_ok_and(|parsed| parsed.is_directory());

@@ -9,7 +9,7 @@ use cluster::options::SEEDS_MAX;
 use cluster::state::NAME_BYTES_MAX;
 use cluster::{Seed, Timings};
 
-use super::NodeConfig;
+use super::Config;
 use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting, Surroundings};
@@ -231,7 +231,7 @@ pub(super) const CLUSTER: Section = Section {
     ],
 };
 
-fn check(config: &NodeConfig) -> Result<(), ConfigError> {
+fn check(config: &Config) -> Result<(), ConfigError> {
     let replace_after = config.cluster.replace_after;
     if replace_after < REPLACE_AFTER_MIN {
         return refuse(format!(
@@ -340,10 +340,7 @@ fn is_loopback(address: &str) -> Option<bool> {
     address.parse::<SocketAddr>().ok().map(|address| address.ip().is_loopback())
 }
 
-fn advertise_grpc_address(
-    config: &mut NodeConfig,
-    _: &Surroundings<'_>,
-) -> Result<(), ConfigError> {
+fn advertise_grpc_address(config: &mut Config, _: &Surroundings<'_>) -> Result<(), ConfigError> {
     let address = config.grpc_address;
     if address.ip().is_unspecified() {
         return refuse(format!(

@@ -8,7 +8,7 @@ use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::Text;
 use super::table::{Kind, Section, Setting};
 use super::value::{duration, duration_text};
-use super::{NodeConfig, millis};
+use super::{Config, millis};
 
 /// Compaction, downsampling and retention of the bucket.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -133,7 +133,7 @@ pub(super) const COMPACT: Section = Section {
     ],
 };
 
-fn check(config: &NodeConfig) -> Result<(), ConfigError> {
+fn check(config: &Config) -> Result<(), ConfigError> {
     let CompactConfig { mode, retention_raw, retention_5m, retention_1h, .. } = config.compact;
     let has_retention = [retention_raw, retention_5m, retention_1h].iter().any(|t| !t.is_zero());
     if has_retention && mode == CompactMode::Off {

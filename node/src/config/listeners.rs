@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::NodeConfig;
+use super::Config;
 use super::error::{ConfigError, refuse};
 use super::node::put_labels;
 use super::table::DefaultValue::{Text, Unset};
@@ -115,7 +115,7 @@ pub(super) const LISTENERS: Section = Section {
     ],
 };
 
-impl NodeConfig {
+impl Config {
     /// Refuses a port for clients that other machines can reach if nobody has to log in there.
     ///
     /// # Errors
@@ -138,7 +138,7 @@ impl NodeConfig {
     }
 }
 
-fn check_listeners(config: &NodeConfig) -> Result<(), ConfigError> {
+fn check_listeners(config: &Config) -> Result<(), ConfigError> {
     // The file may turn out to name no users when the node starts.
     let has_file = !config.http_config.as_os_str().is_empty();
     config.check_logins(has_file).or_else(refuse)?;

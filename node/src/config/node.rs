@@ -1,75 +1,15 @@
-//! The whole configuration, and the settings for what the node is.
+//! The settings for what the node is.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
-use std::path::PathBuf;
-use std::time::Duration;
 
+use super::Config;
 use super::error::{ConfigError, refuse};
-use super::rules::RulesConfig;
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting, Surroundings, Values};
 use super::value::{Reason, label_text, labels, name, name_or_empty, size, size_text};
-use super::{
-    BucketConfig, ClusterConfig, CompactConfig, DebugConfig, HeadConfig, LogConfig, QueryConfig,
-    ReceiveConfig, StoreConfig, TsdbConfig,
-};
 
 /// The default external label, whose value is the node's name.
 const NODE_LABEL: &str = "receive_replica";
-
-/// All settings of a node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct NodeConfig {
-    /// Listener of the admin, query and UI HTTP edge. Port 0 takes a free one.
-    pub http_address: SocketAddr,
-    /// Listener of the node-to-node gRPC edge. Port 0 takes a free one.
-    pub grpc_address: SocketAddr,
-    /// Listener of the remote write HTTP edge. Port 0 takes a free one.
-    pub remote_write_address: SocketAddr,
-    /// Listener of Thanos' StoreAPI, if there is one. Port 0 takes a free one.
-    pub thanos_address: Option<SocketAddr>,
-    /// File with the users and certificates of both HTTP ports; empty for none.
-    pub http_config: PathBuf,
-    /// Whether everyone may do everything who reaches the HTTP ports.
-    pub http_anonymous: bool,
-    /// Time that requests in flight get when the node stops.
-    pub http_grace_period: Duration,
-    /// What this node does.
-    pub roles: Roles,
-    /// Name of the node, unique in its cluster; default the host name.
-    pub node_name: String,
-    /// Zone (rack, availability zone) that replicas are spread over; may be empty.
-    pub node_zone: String,
-    /// The hashring that this node receives for.
-    pub hashring: String,
-    /// Memory that the node may use; its budgets are shares of this.
-    pub memory_bytes: u64,
-    /// External labels, by name; never empty.
-    pub external_labels: BTreeMap<String, String>,
-    /// Local storage.
-    pub tsdb: TsdbConfig,
-    /// The write edge.
-    pub receive: ReceiveConfig,
-    /// The head.
-    pub head: HeadConfig,
-    /// Reading from the bucket.
-    pub store: StoreConfig,
-    /// Where blocks are uploaded to.
-    pub bucket: BucketConfig,
-    /// Jobs in the bucket.
-    pub compact: CompactConfig,
-    /// Rules and alerts.
-    pub rules: RulesConfig,
-    /// The other nodes.
-    pub cluster: ClusterConfig,
-    /// The query edge.
-    pub query: QueryConfig,
-    /// Logging.
-    pub log: LogConfig,
-    /// Settings for tests.
-    pub debug: DebugConfig,
-}
 
 /// The roles of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -84,39 +24,6 @@ pub struct Roles {
     pub compact: bool,
     /// Evaluates rules.
     pub rule: bool,
-}
-
-impl NodeConfig {
-    /// The empty form that the table of settings fills in.
-    pub(super) fn unset() -> NodeConfig {
-        let no_address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        NodeConfig {
-            http_address: no_address,
-            grpc_address: no_address,
-            remote_write_address: no_address,
-            thanos_address: None,
-            http_config: PathBuf::new(),
-            http_anonymous: false,
-            http_grace_period: Duration::ZERO,
-            roles: Roles::default(),
-            node_name: String::new(),
-            node_zone: String::new(),
-            hashring: String::new(),
-            memory_bytes: 0,
-            external_labels: BTreeMap::new(),
-            tsdb: TsdbConfig::default(),
-            receive: ReceiveConfig::default(),
-            head: HeadConfig::default(),
-            store: StoreConfig::default(),
-            bucket: BucketConfig::default(),
-            compact: CompactConfig::default(),
-            rules: RulesConfig::default(),
-            cluster: ClusterConfig::default(),
-            query: QueryConfig::default(),
-            log: LogConfig::default(),
-            debug: DebugConfig::default(),
-        }
-    }
 }
 
 impl Roles {
@@ -244,7 +151,7 @@ pub(super) const NODE: Section = Section {
     ],
 };
 
-fn check_node(config: &NodeConfig) -> Result<(), ConfigError> {
+fn check_node(config: &Config) -> Result<(), ConfigError> {
     let label = &config.receive.tenant_label;
     match config.external_labels.contains_key(label) {
         false => Ok(()),
@@ -256,7 +163,7 @@ fn check_node(config: &NodeConfig) -> Result<(), ConfigError> {
 }
 
 /// The warning about labels that Thanos would show on all series.
-pub(super) fn hidden_labels(config: &NodeConfig) -> Option<String> {
+pub(super) fn hidden_labels(config: &Config) -> Option<String> {
     let shared = config.external_labels.iter().filter(|(name, value)| {
         let is_replica = *name == NODE_LABEL || config.query.replica_labels.contains(name);
         !is_replica && **value != config.node_name
@@ -272,10 +179,7 @@ pub(super) fn hidden_labels(config: &NodeConfig) -> Option<String> {
     })
 }
 
-fn name_by_host(
-    config: &mut NodeConfig,
-    surroundings: &Surroundings<'_>,
-) -> Result<(), ConfigError> {
+fn name_by_host(config: &mut Config, surroundings: &Surroundings<'_>) -> Result<(), ConfigError> {
     let host_name = &surroundings.inputs.host_name;
     match name(host_name) {
         Ok(name) => config.node_name = name,
@@ -288,7 +192,7 @@ fn name_by_host(
     Ok(())
 }
 
-fn set_roles(config: &mut NodeConfig, values: &Values<'_>) -> Result<(), ConfigError> {
+fn set_roles(config: &mut Config, values: &Values<'_>) -> Result<(), ConfigError> {
     let mut names = Vec::new();
     values.put_list(&mut names, role_names)?;
     if names.is_empty() {
@@ -334,12 +238,12 @@ fn role(name: &str) -> Result<Role, Reason> {
     }
 }
 
-fn label_by_name(config: &mut NodeConfig, _: &Surroundings<'_>) -> Result<(), ConfigError> {
+fn label_by_name(config: &mut Config, _: &Surroundings<'_>) -> Result<(), ConfigError> {
     config.external_labels = BTreeMap::from([(NODE_LABEL.to_owned(), config.node_name.clone())]);
     Ok(())
 }
 
-fn set_labels(config: &mut NodeConfig, values: &Values<'_>) -> Result<(), ConfigError> {
+fn set_labels(config: &mut Config, values: &Values<'_>) -> Result<(), ConfigError> {
     put_labels(&mut config.external_labels, values)?;
     if config.external_labels.is_empty() {
         return refuse(

@@ -14,7 +14,7 @@ use super::value::{
     Reason, duration, duration_text, header_name, label_name, lasting, path, path_text, size,
     size_text, switch, tenant, within,
 };
-use super::{NodeConfig, PeerTrust};
+use super::{Config, PeerTrust};
 
 /// Budgets count the bytes of an encoded record this many times, as decoding makes it larger.
 pub const DECODED_FACTOR: usize = 4;
@@ -384,7 +384,7 @@ fn given(text: &str) -> Vec<String> {
 }
 
 /// What a budget of `full` bytes has with the memory of this node, in whole MiB.
-fn in_proportion(config: &NodeConfig, full: u64) -> u64 {
+fn in_proportion(config: &Config, full: u64) -> u64 {
     let memory = config.memory_bytes.clamp(MEMORY_LEAST, MEMORY_FULL);
     ((full >> 20) * (memory >> 20) / (MEMORY_FULL >> 20)) << 20
 }
@@ -395,7 +395,7 @@ fn tenant_field(text: &str) -> Result<Option<TenantField>, Reason> {
     Ok(Some(field))
 }
 
-fn check(config: &NodeConfig) -> Result<(), ConfigError> {
+fn check(config: &Config) -> Result<(), ConfigError> {
     let receive = &config.receive;
     if receive.request_bytes_max > receive.decoded_bytes_max {
         return refuse(format!(
@@ -422,7 +422,7 @@ fn check(config: &NodeConfig) -> Result<(), ConfigError> {
 }
 
 /// The warning about writes that a node takes, and may be unable to replicate.
-pub(super) fn beyond_records(config: &NodeConfig) -> Option<String> {
+pub(super) fn beyond_records(config: &Config) -> Option<String> {
     let decoded = config.receive.decoded_bytes_max;
     let record = RECORD_BYTES_MAX as u64;
     (decoded > record && config.cluster.trust() != PeerTrust::Nobody).then(|| {

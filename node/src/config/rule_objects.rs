@@ -12,7 +12,7 @@ const PLACEHOLDER: &str = "{namespace}";
 
 /// The settings `--rules.kubernetes*`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct RuleObjectsConfig {
+pub struct RuleObjectsConfig {
     pub is_enabled: bool,
     /// A label selector, which only the API server parses.
     pub selector: String,
@@ -21,7 +21,7 @@ pub(crate) struct RuleObjectsConfig {
 
 /// One `--rules.kubernetes-namespace`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct NamespaceTenant {
+pub struct NamespaceTenant {
     namespaces: Pattern,
     /// Empty if the namespaces are ignored.
     tenant: String,

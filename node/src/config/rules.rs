@@ -12,7 +12,7 @@ use super::rule_objects::NamespaceTenant;
 use super::table::DefaultValue::{Text, Unset};
 use super::table::{Kind, Section, Setting};
 use super::value::{Reason, duration, duration_text, not_empty, path, path_text, switch, tenant};
-use super::{MASK, NodeConfig};
+use super::{Config, MASK};
 
 /// Rules and alerts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -284,7 +284,7 @@ pub(super) const RULES: Section = Section {
     ],
 };
 
-fn check(config: &NodeConfig) -> Result<(), ConfigError> {
+fn check(config: &Config) -> Result<(), ConfigError> {
     let RulesConfig { alertmanager_urls, alertmanagers, alertmanagers_file, .. } = &config.rules;
     let absent = [
         alertmanager_urls.is_empty(),

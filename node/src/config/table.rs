@@ -9,8 +9,7 @@ use super::error::{ConfigError, Origin};
 use super::layers::{Given, Inputs, Layer};
 use super::value::Reason;
 use super::{
-    Config, NodeConfig, bucket, cluster, compact, debug, listeners, log, node, query, receive,
-    rules, tsdb,
+    Config, bucket, cluster, compact, debug, listeners, log, node, query, receive, rules, tsdb,
 };
 
 /// What every environment variable of granary begins with.
@@ -39,7 +38,7 @@ pub struct Section {
     pub heading: &'static str,
     pub settings: &'static [Setting],
     /// Refuses settings that do not go together; the message says what to do.
-    pub check: fn(&NodeConfig) -> Result<(), ConfigError>,
+    pub check: fn(&Config) -> Result<(), ConfigError>,
 }
 
 /// One setting.
@@ -106,7 +105,7 @@ pub enum DefaultValue {
     /// This text, read like a given one.
     Text(&'static str),
     /// Computed from other settings or the machine: a description, and the function.
-    Computed(&'static str, fn(&mut NodeConfig, &Surroundings<'_>) -> Result<(), ConfigError>),
+    Computed(&'static str, fn(&mut Config, &Surroundings<'_>) -> Result<(), ConfigError>),
     /// Nothing.
     Unset,
 }

@@ -23,11 +23,7 @@ struct Case {
 }
 
 impl Case {
-    fn load(&self) -> Result<NodeConfig, ConfigError> {
-        Ok(self.load_whole()?.node)
-    }
-
-    fn load_whole(&self) -> Result<Config, ConfigError> {
+    fn load(&self) -> Result<Config, ConfigError> {
         let mut layer = Layer::new();
         for (name, value) in &self.flags {
             let name = find(name).expect("a test gives a setting that exists").name;
@@ -53,19 +49,19 @@ impl Case {
     }
 }
 
-fn flags(flags: &[(&'static str, &'static str)]) -> Result<NodeConfig, ConfigError> {
+fn flags(flags: &[(&'static str, &'static str)]) -> Result<Config, ConfigError> {
     Case { flags: flags.to_vec(), ..Case::default() }.load()
 }
 
-fn environment(variables: &[(&'static str, &'static str)]) -> Result<NodeConfig, ConfigError> {
+fn environment(variables: &[(&'static str, &'static str)]) -> Result<Config, ConfigError> {
     Case { environment: variables.to_vec(), ..Case::default() }.load()
 }
 
-fn file(text: &'static str) -> Result<NodeConfig, ConfigError> {
+fn file(text: &'static str) -> Result<Config, ConfigError> {
     Case { file: Some(text), ..Case::default() }.load()
 }
 
-fn message(result: Result<NodeConfig, ConfigError>) -> String {
+fn message(result: Result<Config, ConfigError>) -> String {
     result.expect_err("the configuration should have been refused").to_string()
 }
 
@@ -75,7 +71,7 @@ fn minutes(minutes: u64) -> Duration {
 
 #[test]
 fn nothing_given_is_one_node_on_loopback() {
-    let config = NodeConfig::default();
+    let config = Config::default();
     assert_eq!(config.http_address, SocketAddr::from(([127, 0, 0, 1], 10902)));
     assert_eq!(config.grpc_address, SocketAddr::from(([127, 0, 0, 1], 10901)));
     assert_eq!(config.remote_write_address, SocketAddr::from(([127, 0, 0, 1], 19291)));
@@ -136,7 +132,7 @@ fn a_key_of_the_file_that_gets_another_value_causes_a_warning() {
         environment: vec![("GRANARY_NODE_ZONE", "env")],
         file: Some("tsdb.path: /srv/data\nnode.zone: file\nhashring: h0\ntsdb.retention: 1d\n"),
     };
-    let mut warnings = given.load_whole().expect("valid").all_warnings();
+    let mut warnings = given.load().expect("valid").warnings();
     warnings.sort();
     let expected = [
         "granary.yml: node.zone (flag --node.zone) has no effect, because GRANARY_NODE_ZONE (flag \
@@ -330,12 +326,12 @@ fn what_only_thanos_needs_is_taken_and_named() {
     let given = [("role", "receive,store"), ("min-time", "-6w"), ("max-time", "-2w")];
     let named = flags(&given).expect("valid").without_effect();
     assert_eq!(named.len(), 3, "{named:?}");
-    assert!(NodeConfig::default().without_effect().is_empty());
+    assert!(Config::default().without_effect().is_empty());
 }
 
 #[test]
 fn settings_for_tests_work_and_are_in_no_document() {
-    let default = NodeConfig::default().debug;
+    let default = Config::default().debug;
     assert_eq!(
         default,
         DebugConfig { reload_interval: Duration::from_secs(10), speed_up: 1, compact_range: None }
@@ -358,7 +354,7 @@ fn the_deprecated_series_limit_bounds_the_head_and_names_its_successor() {
         assert_eq!(value::size_text(config.head.bytes_max), limit);
         assert!(config.warnings()[0].contains(&format!("--head.bytes-max={limit}")));
     }
-    assert!(NodeConfig::default().warnings().is_empty());
+    assert!(Config::default().warnings().is_empty());
 }
 
 #[test]
@@ -474,7 +470,7 @@ fn what_is_written_back_resolves_to_the_same() {
         memory_bytes: 1 << 30,
         read: &|_| Err(ErrorKind::NotFound.into()),
     };
-    assert_eq!(load(&inputs).expect("valid"), config);
+    assert_eq!(Config::load(&inputs).expect("valid"), config);
     assert!(!format!("{:?}", config.settings_to_show()).contains("s3cret"));
 }
 
@@ -489,7 +485,7 @@ fn shown_urls_have_no_login_and_no_parameters() {
 
 #[test]
 fn every_setting_with_a_default_is_written_back() {
-    let written: Vec<&str> = NodeConfig::default().settings().iter().map(|(n, _)| *n).collect();
+    let written: Vec<&str> = Config::default().settings().iter().map(|(n, _)| *n).collect();
     for setting in settings() {
         let expected = match setting.default {
             DefaultValue::Text(_) => true,
@@ -513,21 +509,5 @@ fn every_example_is_accepted() {
         ]);
         let together = matches!(&result, Err(ConfigError::Contradiction(_)));
         assert!(result.is_ok() || together, "{}: {result:?}", setting.name);
-    }
-}
-
-#[test]
-fn the_settings_that_a_node_config_would_lose_are_named() {
-    for (flag, is_lost) in [
-        (("tsdb.retention", "3d"), false),
-        (("objstore.config-file", "bucket.yml"), false),
-        (("query.distributed", "true"), false),
-        (("query.distributed", "false"), true),
-        (("receive.relabel-config", "[{action: labeldrop, regex: pod}]"), true),
-        (("receive.split-tenant-label-name", "team"), true),
-        (("web.enable-admin-api", "true"), true),
-    ] {
-        let config = Case { flags: vec![flag], ..Case::default() }.load_whole().unwrap();
-        assert_eq!(config.beyond_node_config(), Vec::from_iter(is_lost.then_some(flag.0)));
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use storage::chunk::Packing;
 use storage::head::{PARTITIONS_MAX, SEGMENT_BYTES_MIN};
 
-use super::NodeConfig;
+use super::Config;
 use super::error::{ConfigError, refuse};
 use super::table::DefaultValue::{Computed, Text, Unset};
 use super::table::{Kind, Section, Setting, Values};
@@ -205,7 +205,7 @@ pub(super) const STORAGE: Section = Section {
     ],
 };
 
-fn default_head_bytes(config: &NodeConfig) -> u64 {
+fn default_head_bytes(config: &Config) -> u64 {
     let half = config.memory_bytes / 2;
     match config.head.series_max {
         Some(series) => (series * SERIES_BYTES).max(HEAD_BYTES_MIN).min(half),
@@ -213,7 +213,7 @@ fn default_head_bytes(config: &NodeConfig) -> u64 {
     }
 }
 
-fn check(config: &NodeConfig) -> Result<(), ConfigError> {
+fn check(config: &Config) -> Result<(), ConfigError> {
     let tsdb = &config.tsdb;
     let window = duration_text(tsdb.window);
     if tsdb.window < WINDOW_MIN || !DAY.as_millis().is_multiple_of(tsdb.window.as_millis()) {
@@ -256,7 +256,7 @@ fn check(config: &NodeConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn same_as_window(config: &mut NodeConfig, values: &Values<'_>) -> Result<(), ConfigError> {
+fn same_as_window(config: &mut Config, values: &Values<'_>) -> Result<(), ConfigError> {
     if values.one(duration)? == config.tsdb.window {
         return Ok(());
     }

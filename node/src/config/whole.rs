@@ -1,7 +1,7 @@
-//! The whole configuration of a node, and the place for new settings.
+//! The whole configuration of a node.
 
 use std::collections::BTreeMap;
-use std::ops::{Deref, DerefMut};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -9,18 +9,63 @@ use storage::chunk::Packing;
 
 use super::rule_objects::RuleObjectsConfig;
 use super::table::{self, DefaultValue, Kind, SECTIONS, Surroundings, settings};
-use super::{ConfigError, Effective, Inputs, Layer, MASK, NodeConfig, layers, rules};
+use super::{
+    BucketConfig, ClusterConfig, CompactConfig, ConfigError, DebugConfig, Effective, HeadConfig,
+    Inputs, Layer, LogConfig, MASK, QueryConfig, ReceiveConfig, Roles, RulesConfig, StoreConfig,
+    TsdbConfig, layers, node, receive, rules, value,
+};
 
 /// All settings of a node.
-///
-/// A new field in [`NodeConfig`] or its sections would break the struct literals of existing
-/// callers, so settings that were added after 0.3 are fields of this type. It dereferences to the
-/// [`NodeConfig`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Config {
-    /// The settings of 0.3.
-    pub node: NodeConfig,
+    /// Listener of the admin, query and UI HTTP edge. Port 0 takes a free one.
+    pub http_address: SocketAddr,
+    /// Listener of the node-to-node gRPC edge. Port 0 takes a free one.
+    pub grpc_address: SocketAddr,
+    /// Listener of the remote write HTTP edge. Port 0 takes a free one.
+    pub remote_write_address: SocketAddr,
+    /// Listener of Thanos' StoreAPI, if there is one. Port 0 takes a free one.
+    pub thanos_address: Option<SocketAddr>,
+    /// File with the users and certificates of both HTTP ports; empty for none.
+    pub http_config: PathBuf,
+    /// Whether everyone may do everything who reaches the HTTP ports.
+    pub http_anonymous: bool,
+    /// Time that requests in flight get when the node stops.
+    pub http_grace_period: Duration,
+    /// What this node does.
+    pub roles: Roles,
+    /// Name of the node, unique in its cluster; default the host name.
+    pub node_name: String,
+    /// Zone (rack, availability zone) that replicas are spread over; may be empty.
+    pub node_zone: String,
+    /// The hashring that this node receives for.
+    pub hashring: String,
+    /// Memory that the node may use; its budgets are shares of this.
+    pub memory_bytes: u64,
+    /// External labels, by name; never empty.
+    pub external_labels: BTreeMap<String, String>,
+    /// Local storage.
+    pub tsdb: TsdbConfig,
+    /// The write edge.
+    pub receive: ReceiveConfig,
+    /// The head.
+    pub head: HeadConfig,
+    /// Reading from the bucket.
+    pub store: StoreConfig,
+    /// Where blocks are uploaded to.
+    pub bucket: BucketConfig,
+    /// Jobs in the bucket.
+    pub compact: CompactConfig,
+    /// Rules and alerts.
+    pub rules: RulesConfig,
+    /// The other nodes.
+    pub cluster: ClusterConfig,
+    /// The query edge.
+    pub query: QueryConfig,
+    /// Logging.
+    pub log: LogConfig,
+    /// Settings for tests.
+    pub debug: DebugConfig,
     /// The labels that the StoreAPI announces, by name; empty for none.
     pub thanos_labels: BTreeMap<String, String>,
     /// Whether other nodes evaluate parts of large queries.
@@ -55,7 +100,7 @@ pub struct Config {
     pub(crate) endpoints_file: PathBuf,
     /// Whether rule groups that come through the API may read other tenants.
     pub(crate) federates_rules: bool,
-    pub(crate) rule_objects: RuleObjectsConfig,
+    pub rule_objects: RuleObjectsConfig,
     /// Whether the paths and the tenant header of Mimir work too.
     pub(crate) accepts_mimir: bool,
     /// Warnings of keys in the file that a flag or a variable overrides.
@@ -67,8 +112,32 @@ impl Config {
     pub fn load(inputs: &Inputs<'_>) -> Result<Config, ConfigError> {
         let (given, overridden) = layers::merge(inputs)?;
         let surroundings = Surroundings { given: &given, inputs };
+        let no_address = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
         let mut config = Config {
-            node: NodeConfig::unset(),
+            http_address: no_address,
+            grpc_address: no_address,
+            remote_write_address: no_address,
+            thanos_address: None,
+            http_config: PathBuf::new(),
+            http_anonymous: false,
+            http_grace_period: Duration::ZERO,
+            roles: Roles::default(),
+            node_name: String::new(),
+            node_zone: String::new(),
+            hashring: String::new(),
+            memory_bytes: 0,
+            external_labels: BTreeMap::new(),
+            tsdb: TsdbConfig::default(),
+            receive: ReceiveConfig::default(),
+            head: HeadConfig::default(),
+            store: StoreConfig::default(),
+            bucket: BucketConfig::default(),
+            compact: CompactConfig::default(),
+            rules: RulesConfig::default(),
+            cluster: ClusterConfig::default(),
+            query: QueryConfig::default(),
+            log: LogConfig::default(),
+            debug: DebugConfig::default(),
             thanos_labels: BTreeMap::new(),
             distributes_queries: false,
             omits_tenant_label: None,
@@ -118,9 +187,24 @@ impl Config {
         self.result_cache_bytes.unwrap_or(self.memory_bytes / 64)
     }
 
-    /// [`NodeConfig::warnings`], and those about the other settings.
-    pub(crate) fn all_warnings(&self) -> Vec<String> {
-        let mut warnings = self.warnings();
+    /// A sentence for each given setting that is deprecated, changes nothing, or does less than it
+    /// seems to.
+    pub fn warnings(&self) -> Vec<String> {
+        let mut warnings = self.without_effect();
+        warnings.extend(node::hidden_labels(self));
+        warnings.extend(receive::beyond_records(self));
+        if self.roles.receive && !self.roles.rule && !self.rules.files.is_empty() {
+            warnings.push(
+                "--rule-file is set, but --role lacks rule: only other nodes evaluate".to_owned(),
+            );
+        }
+        if self.head.series_max.is_some() {
+            warnings.push(format!(
+                "--head.series-max is deprecated: replace it with --head.bytes-max={}, which is \
+                 the limit in effect",
+                value::size_text(self.head.bytes_max)
+            ));
+        }
         warnings.extend_from_slice(&self.overridden);
         // No default fits both, because Cortex adds the suffixes.
         if self.accepts_mimir && self.receive.otlp_file.as_os_str().is_empty() {
@@ -145,14 +229,20 @@ impl Config {
         warnings
     }
 
-    /// The names of the settings that a node would lose if it got only the [`NodeConfig`].
-    pub(crate) fn beyond_node_config(&self) -> Vec<&'static str> {
-        let mut kept = Config::from(self.node.clone());
-        // These have had their effect: the bucket's YAML and the zone are in the `NodeConfig`.
-        kept.bucket_file.clone_from(&self.bucket_file);
-        kept.kubernetes_node.clone_from(&self.kubernetes_node);
-        let lost = settings().filter(|setting| (setting.get)(self) != (setting.get)(&kept));
-        lost.map(|setting| setting.name).collect()
+    /// A sentence for each given setting that changes nothing.
+    pub fn without_effect(&self) -> Vec<String> {
+        let settings = [
+            ("--role=store", self.roles.store),
+            ("--min-time", self.store.min_time.is_some()),
+            ("--max-time", self.store.max_time.is_some()),
+        ];
+        settings
+            .into_iter()
+            .filter(|(_, is_given)| *is_given)
+            .map(|(setting, _)| {
+                format!("{setting} changes nothing: all nodes read the bucket for what only it has")
+            })
+            .collect()
     }
 
     /// Like [`Config::settings`], but safe to show: the bucket's YAML is masked.
@@ -187,26 +277,5 @@ impl Default for Config {
             read: &|_| Err(std::io::ErrorKind::NotFound.into()),
         };
         Config::load(&inputs).expect("the table's defaults go together, and a test says so")
-    }
-}
-
-impl From<NodeConfig> for Config {
-    /// The newer settings get their defaults.
-    fn from(node: NodeConfig) -> Config {
-        Config { node, ..Config::default() }
-    }
-}
-
-impl Deref for Config {
-    type Target = NodeConfig;
-
-    fn deref(&self) -> &NodeConfig {
-        &self.node
-    }
-}
-
-impl DerefMut for Config {
-    fn deref_mut(&mut self) -> &mut NodeConfig {
-        &mut self.node
     }
 }

@@ -30,10 +30,6 @@ const WRITTEN_HEADERS: [HeaderName; 3] = [
     HeaderName::from_static("x-prometheus-remote-write-exemplars-written"),
 ];
 
-/// The former name of [`Ingester`].
-#[deprecated(note = "use node::write::Ingester")]
-pub type WriteEdge = Ingester;
-
 /// Why nothing was acknowledged.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Refusal {

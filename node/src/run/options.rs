@@ -7,11 +7,11 @@ use std::path::PathBuf;
 use cluster::state::NodeSettings;
 use cluster::{ClusterOptions, Keeping, Timings};
 
-use crate::config::{CompactMode, NodeConfig, millis, retention_ms};
+use crate::config::{CompactMode, Config, millis, retention_ms};
 
 /// `has_bucket`: whether the node has one that all nodes see.
 pub(super) fn cluster_options(
-    config: &NodeConfig,
+    config: &Config,
     data_dir: PathBuf,
     grpc: SocketAddr,
     http: SocketAddr,
@@ -49,7 +49,7 @@ fn advertised(address: &str, grpc: SocketAddr) -> String {
     }
 }
 
-fn roles(config: &NodeConfig) -> BTreeSet<cluster::Role> {
+fn roles(config: &Config) -> BTreeSet<cluster::Role> {
     let roles = config.roles;
     let all = [
         (roles.receive, cluster::Role::Receive),
@@ -59,7 +59,7 @@ fn roles(config: &NodeConfig) -> BTreeSet<cluster::Role> {
     all.into_iter().filter(|(on, _)| *on).map(|(_, role)| role).collect()
 }
 
-pub(super) fn node_settings(config: &NodeConfig) -> NodeSettings {
+pub(super) fn node_settings(config: &Config) -> NodeSettings {
     NodeSettings {
         tenant_label: config.receive.tenant_label.clone(),
         retention_ms: retention_ms(config),
@@ -71,7 +71,7 @@ pub(super) fn node_settings(config: &NodeConfig) -> NodeSettings {
     }
 }
 
-fn timings(config: &NodeConfig) -> Timings {
+fn timings(config: &Config) -> Timings {
     let whole = Timings::faster(config.debug.speed_up);
     let election_min = config.cluster.election_timeout / config.debug.speed_up;
     Timings {
@@ -91,7 +91,7 @@ mod tests {
 
     #[test]
     fn the_election_timeout_scales_raft_and_leaves_the_leases() {
-        let mut config = NodeConfig::default();
+        let mut config = Config::default();
         assert_eq!(timings(&config), Timings::default());
         config.cluster.election_timeout = Duration::from_secs(4);
         let expected = Timings {

@@ -9,16 +9,12 @@ use ulid::Ulid;
 
 use super::Report;
 use crate::blocks::backup::SNAPSHOT_FILE;
-use crate::config::{BucketConfig, NodeConfig};
+use crate::config::{BucketConfig, Config};
 use crate::env::{Env, run_blocking};
 use crate::error::NodeError;
 
 /// Only a new node looks at its bucket: the others must start even while that mount hangs.
-pub(crate) async fn check_start(
-    config: &NodeConfig,
-    env: &Env,
-    is_new: bool,
-) -> Result<(), NodeError> {
+pub(crate) async fn check_start(config: &Config, env: &Env, is_new: bool) -> Result<(), NodeError> {
     let files = env.files.clone();
     let data = config.tsdb.path.clone();
     let bucket = directory_of(&config.bucket).filter(|_| is_new);

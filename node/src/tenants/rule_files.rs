@@ -10,7 +10,7 @@ use proto::TenantName;
 use rules::{FileGroup, UnknownKeys};
 
 use super::stored_group::{describe, pack};
-use crate::config::{NodeConfig, RulePattern, matching, read_file};
+use crate::config::{Config, RulePattern, matching, read_file};
 
 /// The text of each file by tenant and path.
 type Texts = BTreeMap<(TenantName, String), String>;
@@ -40,7 +40,7 @@ impl RuleFiles {
     ///
     /// # Errors
     /// What is wrong with the first one that is broken.
-    pub fn open(config: &NodeConfig) -> Result<RuleFiles, String> {
+    pub fn open(config: &Config) -> Result<RuleFiles, String> {
         let mut patterns = config.rules.files.clone();
         for pattern in &mut patterns {
             pattern.tenant.get_or_insert_with(|| config.receive.default_tenant.clone());
@@ -204,7 +204,7 @@ mod tests {
         let file = folder.join("a.yml");
         std::fs::create_dir(&folder).unwrap();
         std::fs::write(&file, "groups: [{name: g, rules: []}]").unwrap();
-        let mut config = NodeConfig::default();
+        let mut config = Config::default();
         config.rules.files =
             vec![RulePattern { tenant: None, glob: format!("{}/*.yml", folder.display()) }];
         let files = RuleFiles::open(&config).unwrap();

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
-use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -124,10 +123,6 @@ pub struct UserList {
     /// The field that names the tenant in certificates of clients that are no users.
     pub tenant_field: Option<TenantField>,
 }
-
-// Callers may rely on these. All that changes behind the issuers' locks are caches.
-impl UnwindSafe for UserList {}
-impl RefUnwindSafe for UserList {}
 
 impl UserList {
     /// Whether nobody has to log in.
@@ -397,13 +392,6 @@ fn named_by(certificate: &CertificateDer<'_>, list: &UserList) -> Option<Arc<Ide
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn users_can_be_used_across_a_panic() {
-        let users = UserList::default();
-        assert!(std::panic::catch_unwind(|| users.is_empty()).unwrap());
-        assert!(std::panic::catch_unwind(move || users.is_empty()).unwrap());
-    }
 
     #[test]
     fn only_the_newest_wrong_logins_are_remembered() {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use journal::files::{Files, OsFiles};
 use node::NodeError;
-use node::config::{BucketConfig, CompactMode, NodeConfig, PeerTrust};
+use node::config::{BucketConfig, CompactMode, Config, PeerTrust};
 use node::env::{Clients, Env, LoadedFiles, PeerTls};
 use node::run::Node;
 use proto::Labels;
@@ -77,7 +77,7 @@ impl Directories {
         bucket: BucketConfig,
         retention: Duration,
     ) -> Result<Node, NodeError> {
-        let mut config = NodeConfig::default();
+        let mut config = Config::default();
         let any = "127.0.0.1:0".parse().expect("an address");
         (config.http_address, config.remote_write_address, config.grpc_address) = (any, any, any);
         config.thanos_address = Some(any);

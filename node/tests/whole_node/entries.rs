@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::config::NodeConfig;
+use node::config::Config;
 use node::env::{Clients, Env, LoadedFiles, PeerTls, wall_clock_ms};
 use node::read::{QuerierError, TenantScope};
 use node::run::Node;
@@ -21,7 +21,7 @@ read: {default: {max_concurrent_queries: 1}}
 ";
 
 async fn start(data: &tempfile::TempDir) -> Node {
-    let mut config = NodeConfig::default();
+    let mut config = Config::default();
     config.http_address.set_port(0);
     config.grpc_address.set_port(0);
     config.remote_write_address.set_port(0);

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use journal::files::OsFiles;
 use journal::files::faulty::{Faults, FaultyFiles};
-use node::config::{NodeConfig, PeerTrust};
+use node::config::{Config, PeerTrust};
 use node::env::{Clients, Env, LoadedFiles, PeerTls};
 use node::run::Node;
 use proto::Labels;
@@ -33,7 +33,7 @@ fn free_port() -> u16 {
 
 async fn start(name: &str, port: u16, seeds: &[String]) -> Started {
     let data = tempfile::tempdir().expect("a temporary directory");
-    let mut config = NodeConfig::default();
+    let mut config = Config::default();
     let any = "127.0.0.1:0".parse().expect("an address");
     (config.http_address, config.remote_write_address) = (any, any);
     config.grpc_address = format!("127.0.0.1:{port}").parse().expect("an address");

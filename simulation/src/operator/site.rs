@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::ClusterState;
 use journal::files::memory::MemoryFiles;
-use node::config::{BucketConfig, NodeConfig};
+use node::config::{BucketConfig, Config};
 
 use super::Result;
 use super::client::Client;
@@ -104,7 +104,7 @@ impl Site {
     }
 
     /// The flags of a node whose cluster begins with these hosts.
-    pub fn config(&self, name: &str, founders: &[&str]) -> NodeConfig {
+    pub fn config(&self, name: &str, founders: &[&str]) -> Config {
         let seeds = Vec::from_iter(founders.iter().map(|name| format!("{name}:{GRPC_PORT}")));
         let mut config = base_config(name, &seeds, founders.len());
         config.receive.replication_factor = self.copies;
@@ -126,7 +126,7 @@ impl Site {
     }
 
     /// A host that is not in the network yet.
-    pub fn new_host(&mut self, config: NodeConfig, bucket: Store) -> Arc<Host> {
+    pub fn new_host(&mut self, config: Config, bucket: Store) -> Arc<Host> {
         let machine = Machine { cores: 1, disk: Duration::ZERO, cold_disk: Duration::ZERO };
         let seed = self.random.bits();
         let bucket = Arc::new(bucket);

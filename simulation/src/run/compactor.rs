@@ -8,7 +8,7 @@ use std::sync::Arc;
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
 use node::blocks::shipping::kept_min;
-use node::config::NodeConfig;
+use node::config::Config;
 use storage::block::{BlockMeta, BlockSpec, Compaction, META_FILE, write_block};
 use storage::chunk::ChunkWriter;
 use ulid::Ulid;
@@ -45,7 +45,7 @@ pub struct Compactor {
 }
 
 impl Compactor {
-    pub fn new(seed: u64, config: &NodeConfig) -> Compactor {
+    pub fn new(seed: u64, config: &Config) -> Compactor {
         let mut random = Random::new(seed ^ 0x636f_6d70);
         let is_there = random.percent(50);
         let delete_after_ms = as_ms(kept_min(config)).max(DELETE_AFTER_MS_MIN);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
-use node::config::NodeConfig;
+use node::config::Config;
 use proto::SeriesId;
 use storage::StorageError;
 use storage::block::{Block, ReadOptions};
@@ -42,7 +42,7 @@ pub struct SeenBlock {
 }
 
 /// Replays the head of a disk. This writes to the disk, so pass a copy.
-pub fn open_head(files: &MemoryFiles, config: &NodeConfig) -> Result<Head, StorageError> {
+pub fn open_head(files: &MemoryFiles, config: &Config) -> Result<Head, StorageError> {
     let options = HeadOptions {
         partitions: config.head.partitions,
         window_ms: as_ms(config.tsdb.window),

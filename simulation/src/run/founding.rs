@@ -6,7 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::config::{CompactConfig, CompactMode, NodeConfig};
+use node::config::{CompactConfig, CompactMode, Config};
 use node::tenants::limits_file::Limits;
 use proto::TenantName;
 
@@ -64,7 +64,7 @@ pub(super) fn found(seed: u64, plan: Rc<Plan>, mut random: Random, trace: Shared
 }
 
 /// The configuration of a host's node.
-fn config_of(plan: &Plan, index: usize, ring: usize) -> NodeConfig {
+fn config_of(plan: &Plan, index: usize, ring: usize) -> Config {
     let seeds: Vec<String> = plan.hosts.iter().map(|name| format!("{name}:{GRPC_PORT}")).collect();
     let expect = plan.hosts.len();
     let mut config = base_config(&format!("node-{index}"), &seeds, expect);

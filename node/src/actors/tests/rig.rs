@@ -20,7 +20,7 @@ use crate::actors::Times;
 use crate::actors::ingest::Ingest;
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{Shipping, open_bucket};
-use crate::config::{NodeConfig, millis};
+use crate::config::{Config, millis};
 use crate::damage::{JournalDamage, Kept};
 use crate::env::{Clients, Env, GrpcListener, Listen, Threads};
 use crate::readiness::Readiness;
@@ -95,7 +95,7 @@ impl Rig {
         let disk = Arc::new(MemoryFiles::default());
         let env = env(disk.clone(), bucket.clone(), seed);
         let cluster = found_cluster(&env).await;
-        let mut config = NodeConfig::default();
+        let mut config = Config::default();
         config.tsdb.path = "/data".into();
         // Within a test, only a message leads to a second listing or upload.
         config.store.sync_interval = Duration::from_secs(1_800);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use storage::objstore::{Bucket, ObjstoreConfig};
 use ulid::Ulid;
 
-use crate::config::{BucketConfig, NodeConfig};
+use crate::config::{BucketConfig, Config};
 use crate::env::Env;
 use crate::error::NodeError;
 use crate::metrics::Metrics;
@@ -27,13 +27,13 @@ impl OpenBucket {
 
 /// Opens the bucket of the configuration, if there is one. Sends no request yet, so a node starts
 /// while its bucket is down.
-pub fn open_bucket(config: &NodeConfig, env: &Env) -> Result<Option<OpenBucket>, NodeError> {
+pub fn open_bucket(config: &Config, env: &Env) -> Result<Option<OpenBucket>, NodeError> {
     open_bucket_from(config, Path::new(""), env)
 }
 
 /// The same if the configuration was read from a file, unless its path is empty.
 pub(crate) fn open_bucket_from(
-    config: &NodeConfig,
+    config: &Config,
     file: &Path,
     env: &Env,
 ) -> Result<Option<OpenBucket>, NodeError> {
@@ -61,7 +61,7 @@ pub(crate) fn open_bucket_from(
 
 /// Earlier builds used a bucket in the data directory if none was configured. It may have the only
 /// copy of blocks past their retention, so the node must not start without it.
-fn refuse_former_bucket(config: &NodeConfig, env: &Env) -> Result<(), NodeError> {
+fn refuse_former_bucket(config: &Config, env: &Env) -> Result<(), NodeError> {
     let path = config.tsdb.path.join("bucket");
     // Most nodes do not have this directory.
     let entries = env.files.list(&path).unwrap_or_default();

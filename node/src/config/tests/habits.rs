@@ -60,15 +60,15 @@ fn writes_too_large_for_other_nodes_get_a_warning() {
 #[test]
 fn users_of_mimir_are_told_to_choose_their_otlp_names() {
     let mut config = Config { accepts_mimir: true, ..Config::default() };
-    assert!(config.all_warnings()[0].contains("--receive.otlp-config-file"));
+    assert!(config.warnings()[0].contains("--receive.otlp-config-file"));
     config.receive.otlp_file = "otlp.yml".into();
-    assert_eq!(config.all_warnings(), Vec::<String>::new());
+    assert_eq!(config.warnings(), Vec::<String>::new());
 }
 
 #[test]
 fn a_store_api_without_a_label_gets_a_warning() {
-    let mut config = Config::from(flags(&[("thanos.address", "127.0.0.1:1")]).expect("valid"));
-    assert!(config.all_warnings()[0].contains("--thanos.label"));
+    let mut config = flags(&[("thanos.address", "127.0.0.1:1")]).expect("valid");
+    assert!(config.warnings()[0].contains("--thanos.label"));
     config.thanos_labels.insert("store".to_owned(), "granary".to_owned());
-    assert_eq!(config.all_warnings(), Vec::<String>::new());
+    assert_eq!(config.warnings(), Vec::<String>::new());
 }

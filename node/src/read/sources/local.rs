@@ -18,7 +18,7 @@ use storage::{PackedSeries, Selection, StorageError};
 use ulid::Ulid;
 
 use super::head_pages::page_of;
-use crate::config::NodeConfig;
+use crate::config::Config;
 use crate::damage::{Cause, JournalDamage};
 use crate::read::context::{
     ChangeToken, Completeness, FamilyMetadata, LocalReplica, LocalSeries, MetadataPage,
@@ -83,7 +83,7 @@ impl StorageReplica {
 
     /// Gives it the labels of [`shown_labels`], and omits deleted series from head pages. For all
     /// other reads, the pipeline hides them. Responses are incomplete while `why_old` has a reason.
-    pub(crate) fn on(self, config: &NodeConfig, views: Arc<dyn Views>, why_old: WhyOld) -> Self {
+    pub(crate) fn on(self, config: &Config, views: Arc<dyn Views>, why_old: WhyOld) -> Self {
         Self { external_labels: shown_labels(config), views: Some(views), why_old, ..self }
     }
 
@@ -225,7 +225,7 @@ impl StorageReplica {
 
 /// The external labels that results show. Those that tell nodes apart are left out, because every
 /// node must return the same result.
-pub(crate) fn shown_labels(config: &NodeConfig) -> BTreeMap<String, String> {
+pub(crate) fn shown_labels(config: &Config) -> BTreeMap<String, String> {
     let mut labels = config.external_labels.clone();
     labels.retain(|name, value| {
         let is_of_node = name == "receive_replica"

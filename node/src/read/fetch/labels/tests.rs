@@ -7,7 +7,7 @@ use proptest::prelude::*;
 use proto::{Labels, MatchOp};
 
 use super::*;
-use crate::config::NodeConfig;
+use crate::config::Config;
 use crate::read::Fanout;
 use crate::read::context::TimeRange;
 use crate::read::context::label_rules::EXPORTED;
@@ -40,7 +40,8 @@ fn fanout(series: &[Pairs]) -> Fanout {
     for (number, pairs) in series.iter().enumerate() {
         replicas[number % 2].1.add("a", &Vec::from_iter(pairs.clone()), &[(1, 1.0)]);
     }
-    let mut config = NodeConfig { node_name: "node-1".to_owned(), ..NodeConfig::default() };
+    let mut config = Config::default();
+    config.node_name = "node-1".to_owned();
     config.query.replica_labels = vec!["replica".to_owned()];
     let labels = [
         ("cluster", "a"),
