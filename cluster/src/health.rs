@@ -20,7 +20,6 @@ const REPORTED_LINKS_MAX: usize = 4;
 /// What a machine has run out of, or lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Shortages {
     /// Space on the disk with the journal.
     pub disk: bool,
@@ -166,7 +165,6 @@ fn service_of(state: &ClusterState, id: NodeId) -> Service<'_> {
 
 /// What the clients of a node get from the other nodes of its hashring, or the other query nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Cover {
     /// None of those is ready.
     None,

@@ -8,7 +8,6 @@ use serde::{Deserialize, Serialize};
 
 /// The load of one node. The unit is a series in memory at an ordinary scrape interval.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Load {
     /// False if its disk or its head is full.
     pub accepts_writes: bool,

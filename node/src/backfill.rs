@@ -54,7 +54,6 @@ pub trait Surroundings {
 }
 
 /// A request to a node.
-#[non_exhaustive]
 pub struct Request<'r> {
     /// POST, or else GET.
     pub is_post: bool,
@@ -66,7 +65,6 @@ pub struct Request<'r> {
 
 /// The rules and times to fill.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Backfill {
     /// The parameters of the plan: `tenant`, `start`, and others that narrow it.
     pub parameters: Vec<(&'static str, String)>,

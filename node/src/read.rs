@@ -21,13 +21,10 @@ mod evaluation;
 
 mod lookups;
 
-mod facade;
-
 pub(crate) use context::{Across, EndpointReach, LabelRules, Notice, ReaderKind, Staged, notices};
 pub use context::{Admission, QuerySlot, ReadError, Sources, TenantScope, admission, scope};
 pub use evaluation::{Querier, QuerierError, QueryOptions, QueryParts, RunningQuery, queryable};
 pub(crate) use evaluation::{ResultCache, distributed, late, past, rule_queries};
-pub use facade::{Answer, Fanout};
 pub use fetch::completeness;
 pub(crate) use lookups::label_sets;
 pub use lookups::{SeriesExemplars, cardinality, export, names, selectors_of};

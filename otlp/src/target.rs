@@ -17,7 +17,6 @@ const USER_DEFINED: [&[u8]; 2] = [b"label", b"annotation"];
 
 /// The limits on the labels of one series. The default has none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LabelLimits {
     /// Number of labels.
     pub names_max: usize,

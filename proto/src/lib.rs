@@ -33,13 +33,13 @@ pub use sample::{
 pub use tenant::{TenantName, TenantNameError};
 
 /// Generated messages and services of `proto/*.proto`.
-#[allow(missing_docs, clippy::all)]
+#[allow(clippy::all)]
 pub mod rpc {
     tonic::include_proto!("granary.rpc.v1");
 }
 
 /// Generated messages and services of Thanos' StoreAPI.
-#[allow(missing_docs, clippy::all)]
+#[allow(clippy::all)]
 pub mod thanos {
     tonic::include_proto!("thanos");
 
@@ -49,13 +49,13 @@ pub mod thanos {
 }
 
 /// Generated messages of remote read.
-#[allow(missing_docs, clippy::all)]
+#[allow(clippy::all)]
 pub mod remote_read {
     tonic::include_proto!("prometheus");
 }
 
 /// Generated messages of scrapes.
-#[allow(missing_docs, clippy::all)]
+#[allow(clippy::all)]
 pub mod exposition {
     tonic::include_proto!("io.prometheus.client");
 }

@@ -24,7 +24,6 @@ pub const GRPC_PREFIX_BYTES: usize = 5;
 
 /// Why a request is refused. A retry does not help.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum RequestError {
     /// Over [`REQUEST_BYTES_MAX`].
     #[error("the request has more than {REQUEST_BYTES_MAX} bytes")]

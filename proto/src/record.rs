@@ -222,7 +222,6 @@ impl SampleBatch {
 /// Type of a metric as its exposition declares it, with remote write's numbers.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
-#[allow(missing_docs)]
 pub enum MetricType {
     Unknown = 0,
     Counter = 1,

@@ -11,7 +11,6 @@ use crate::{Labels, MatchOp, Matcher};
 
 /// One selector of a deletion.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Tombstone {
     /// The ID of the deletion.
     pub deletion: String,

@@ -90,7 +90,6 @@ pub trait Workspace: Queryable + Clone + 'static {
 
 /// When a query is split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Splitting {
     /// A query that lacks memory fails.
     Never,

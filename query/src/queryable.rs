@@ -177,7 +177,6 @@ pub trait SeriesBatch: Send + Sync {
 
 /// The times that a range selector reads at its steps, in milliseconds. All bounds are inclusive.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct Ranges {
     /// Start of the first range.
     pub start_ms: i64,
@@ -222,7 +221,6 @@ impl Ranges {
 
 /// Other samples of a series for some steps, such as those of the second server of an HA pair.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct Substitute {
     /// The steps that use them.
     pub steps: Vec<Range<usize>>,

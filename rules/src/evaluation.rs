@@ -60,7 +60,6 @@ pub struct Environment {
 
 /// The templates that failed in one evaluation. Their alerts have the error as text.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct TemplateFailures {
     /// How often a template failed.
     pub count: u64,

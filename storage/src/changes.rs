@@ -17,7 +17,6 @@ const CHANGES_MAX: usize = 32;
 
 /// The changes of one store since the process has started.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct ChangeLog(Mutex<Logs>);
 
 #[derive(Debug, Default)]
@@ -40,7 +39,6 @@ struct Change {
 
 /// What has changed of a selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Changed {
     /// Stands for this moment in a later call.
     pub token: u64,

@@ -56,7 +56,6 @@ impl ShardSet {
 
 /// Shards of all tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Shards {
     /// The shards of some tenants.
     pub by_tenant: BTreeMap<TenantName, ShardSet>,
@@ -73,7 +72,6 @@ impl Shards {
 
 /// The series of one tenant that a read has come across.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Found {
     /// Their shards.
     pub shards: ShardSet,

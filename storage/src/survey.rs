@@ -8,7 +8,6 @@ use ulid::Ulid;
 
 /// The size and time range of some blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Amount {
     /// Their number.
     pub blocks: u64,
@@ -33,7 +32,6 @@ impl Amount {
 
 /// Blocks of one tenant that a shorter retention has cut off.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Shortening {
     /// The tenant.
     pub tenant: TenantName,
@@ -47,7 +45,6 @@ pub struct Shortening {
 
 /// How far the deletion of blocks has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum ShorteningStage {
     /// They wait for their marks, which a full bucket does not accept.
     Unmarked,
@@ -59,7 +56,6 @@ pub enum ShorteningStage {
 
 /// Expired blocks that an operator can have deleted at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Confirmable {
     /// The largest ones.
     pub blocks: BTreeSet<Ulid>,
@@ -71,7 +67,6 @@ pub struct Confirmable {
 
 /// Blocks that have expired and wait for the delete delay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ExpiredBlocks {
     /// All of them.
     pub all: Amount,
@@ -82,7 +77,6 @@ pub struct ExpiredBlocks {
 
 /// A tenant's blocks that Prometheus or Thanos wrote, and what happens once the bucket is owned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct ForeignSummary {
     /// All that jobs may change then.
     pub all: Amount,

@@ -18,7 +18,6 @@ pub(crate) const GROUP_BYTES: usize = 160;
 
 /// Which series of a tenant count, and what groups them.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Grouping {
     /// Series without this label are in the group of the empty value.
     pub label: String,
@@ -30,7 +29,6 @@ pub struct Grouping {
 
 /// The series of a block with one value of the label.
 #[derive(Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Group {
     /// The label's value.
     pub value: String,
@@ -44,7 +42,6 @@ pub struct Group {
 
 /// What the selected series take in one block.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct BlockUsage {
     /// Sorted by value.
     pub groups: Vec<Group>,

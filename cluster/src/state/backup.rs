@@ -13,7 +13,6 @@ use super::{
 /// A backup of the agreed state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Backup {
     /// The label that names the tenant of a block.
     pub tenant_label: Option<String>,
@@ -58,7 +57,6 @@ pub struct Backup {
 
 /// Something that a backup has, and the cluster lacks after restoring it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Gap {
     /// No node receives for this hashring, so the routes to it were not restored.
     Hashring {

@@ -43,7 +43,6 @@ impl Run {
 
 /// The imported and adopted blocks of a list. No disk has their samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Imports {
     /// The times of their samples.
     pub times: Times,
@@ -62,7 +61,6 @@ impl Imports {
 
 /// A change of the custody. Each may be applied twice without harm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CustodyChange {
     /// Begins a run, unless another node has just done so.
     BeginRun {

@@ -30,7 +30,6 @@ const ROUTINE_DELAY_MS: i64 = 60_000;
 
 /// Cutoffs that only hide samples so far.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct PendingCutoffs {
     cutoffs: Cutoffs,
     /// Since when the limits file has had other rules than the last final ones.
@@ -43,7 +42,6 @@ pub struct PendingCutoffs {
 
 /// A change of a tenant's cutoffs. Each may be applied twice without harm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum CutoffChange {
     /// Replaces the pending ones.
     Propose(PendingCutoffs),
@@ -60,7 +58,6 @@ pub enum CutoffChange {
 
 /// What the leader knows when it decides on cutoffs.
 #[derive(Clone, Copy, Debug, Default)]
-#[non_exhaustive]
 pub struct CutoffTerms {
     /// Of its own retentions.
     pub checksum: u64,

@@ -15,7 +15,6 @@ const CONFIRMED_MS_MAX: i64 = 24 * 60 * 60 * 1_000;
 
 /// What `granary retention apply` has allowed to be deleted without the delete delay.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Confirmation {
     /// Cluster time, milliseconds since 1970.
     pub time_ms: i64,
@@ -29,7 +28,6 @@ pub struct Confirmation {
 
 /// What keeps a node from compacting or expiring blocks in the bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct JobTrouble {
     /// Whether its limits file is invalid. That file may be meant to correct a retention.
     pub refuses_limits: bool,
@@ -39,7 +37,6 @@ pub struct JobTrouble {
 
 /// A change of these records. Each may be applied twice without harm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum ExpiryChange {
     /// Replaces the confirmation, unless a retention has changed since it was made.
     Confirm(Confirmation),

@@ -77,7 +77,6 @@ pub struct Assignment {
 
 /// What a node still holds of tenants that have left it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Remains {
     /// The node may have deleted samples before this time.
     pub kept_since_ms: i64,

@@ -41,7 +41,6 @@ impl Generations {
 
 /// The cause of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum Restore {
     /// The bucket has this generation, and the disks have an earlier one. The backup is newer than
     /// the state, so it wins where both have something.

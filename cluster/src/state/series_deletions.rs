@@ -29,7 +29,6 @@ pub const SERIES_DELETION_BYTES_MAX: usize = 16 << 10;
 /// How far a deletion has got.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum DeletionPhase {
     /// Its samples are hidden, and it can be undone.
     #[default]
@@ -44,7 +43,6 @@ pub enum DeletionPhase {
 
 /// A request to delete samples of one tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct SeriesDeletion {
     /// Its ID.
     pub id: String,
@@ -76,7 +74,6 @@ pub struct SeriesDeletion {
 /// What a node has found on its disk or in a bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct Findings {
     /// It has searched for all deletions that were final at this log entry.
     pub through: u64,
@@ -90,7 +87,6 @@ pub struct Findings {
 
 /// Selects deletions by their phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Effect {
     /// All whose samples readers must not see.
     Hidden,
@@ -102,7 +98,6 @@ pub enum Effect {
 
 /// A change of the deletions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub enum DeletionChange {
     /// Adds a deletion. It is final at once if its `final_ms` is not after its `created_ms`.
     Request(Box<SeriesDeletion>),

@@ -115,8 +115,8 @@ impl PlacementActor {
             let last_ms = last_ms.max(in_blocks.get(&tenant).copied());
             (reported.is_none() || last_ms.is_none()).then(|| (tenant.to_string(), last_ms))
         });
-        let mut remains = Remains::default();
-        remains.tenants = news.take(REMAINS_MAX).collect();
+        let mut remains =
+            Remains { tenants: news.take(REMAINS_MAX).collect(), ..Remains::default() };
         let completeness = before.and(self.replica.completeness(TimeRange::ALWAYS));
         remains.kept_since_ms = completeness.kept_since_ms;
         // Damage may hide samples, and until the first retention run the node does not know what

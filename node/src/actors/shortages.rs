@@ -23,8 +23,10 @@ impl Periodic for ShortagesActor {
 
     async fn pass(&self, _: &mut ()) -> Passed {
         let Services { cluster, head, metrics, .. } = &self.services;
-        let mut shortages = Shortages::default();
-        shortages.files = self.listeners.iter().any(|listener| listener.is_full());
+        let mut shortages = Shortages {
+            files: self.listeners.iter().any(|listener| listener.is_full()),
+            ..Shortages::default()
+        };
         // The journal also waits if it cannot open its next segment.
         shortages.disk = head.journal().is_out_of_space() && !shortages.files;
         shortages.samples = has_lasting_damage(&self.services);

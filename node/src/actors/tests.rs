@@ -99,12 +99,14 @@ async fn compaction_purges_a_series_from_every_file_of_the_head() {
         })
     };
     assert!(has_secret());
-    let mut deletion = SeriesDeletion::default();
-    deletion.id = "1".to_owned();
-    deletion.tenant = "a".to_owned();
-    deletion.matchers = vec![vec![("__name__".into(), MatchOp::Equal, "top_secret".into())]];
-    deletion.end_ms = rig.now_ms();
-    deletion.final_ms = START_MS;
+    let deletion = SeriesDeletion {
+        id: "1".to_owned(),
+        tenant: "a".to_owned(),
+        matchers: vec![vec![("__name__".into(), MatchOp::Equal, "top_secret".into())]],
+        end_ms: rig.now_ms(),
+        final_ms: START_MS,
+        ..SeriesDeletion::default()
+    };
     let cluster = &rig.services.cluster;
     let finalize = DeletionChange::Finalize { ids: vec!["1".to_owned()], time_ms: rig.now_ms() };
     for change in [DeletionChange::Request(Box::new(deletion)), finalize] {

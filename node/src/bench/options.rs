@@ -21,7 +21,6 @@ pub enum Output {
 
 /// How samples are sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-#[non_exhaustive]
 pub enum Protocol {
     /// Remote write 1.0.
     #[value(name = "1.0")]

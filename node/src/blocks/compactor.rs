@@ -188,10 +188,12 @@ impl Compactor {
         let (rules, checksum) = self.rules()?;
         let state = self.cluster.state();
         let found = state.findings_in_bucket_of(self.cluster.node_id()).into_iter();
-        let mut erasure = Erasure::default();
-        erasure.blocks = found.flat_map(|found| &found.blocks).flat_map(|id| id.parse()).collect();
-        erasure.expired = self.last_round.lock().with_expired.keys().copied().collect();
-        erasure.delay_ms = millis(self.kept_min);
+        let mut erasure = Erasure {
+            blocks: found.flat_map(|found| &found.blocks).flat_map(|id| id.parse()).collect(),
+            expired: self.last_round.lock().with_expired.keys().copied().collect(),
+            delay_ms: millis(self.kept_min),
+            ..Erasure::default()
+        };
         let confirmed = state.confirmation().into_iter().flat_map(|it| &it.blocks);
         erasure.confirmed = confirmed.flat_map(|id| id.parse()).collect();
         erasure.keeps_expired = self.why_expired_stay().is_some();

@@ -7,7 +7,7 @@ use tokio::time::{Duration, Instant, sleep};
 use super::agreed::leased_ms;
 use super::backup::Phase;
 use super::listings::{Listings, Ownership};
-use super::permit::{ActAsOwner, Action, Obstacle, Permit, Reads, Refusal, decide};
+use super::permit::{Action, Obstacle, Permit, Reads, Refusal, decide};
 
 const MARKER_WAIT: Duration = Duration::from_secs(10);
 const UNSHARED: &str = "other nodes do not see its bucket, which is a directory; set \
@@ -112,15 +112,5 @@ impl Custody<'_> {
 impl Listings {
     pub(crate) fn custody(&self) -> Custody<'_> {
         Custody { cluster: &self.cluster, listings: Some(self) }
-    }
-
-    /// Checks that this cluster may change the bucket, beyond uploads.
-    ///
-    /// # Errors
-    /// Also if it belongs to another cluster.
-    pub async fn check_owner(&self) -> Result<(), StorageError> {
-        // The caller may run no listing worker.
-        self.keep_marker(&self.read_ownership(false).await?.ownership).await?;
-        self.custody().request_permit::<ActAsOwner>().await.map(drop)
     }
 }

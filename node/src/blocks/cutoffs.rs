@@ -63,11 +63,12 @@ impl Blocks {
         };
         let state = self.cluster.state();
         let (rules, _) = self.limits.retention_rules();
-        let mut terms = CutoffTerms::default();
-        terms.checksum = self.retention_checksum();
-        terms.delay_ms = self.undo_delay_ms();
-        terms.now_ms = now_ms;
-        terms.guarded_ms = now_ms;
+        let mut terms = CutoffTerms {
+            checksum: self.retention_checksum(),
+            delay_ms: self.undo_delay_ms(),
+            now_ms,
+            guarded_ms: now_ms,
+        };
         // Reading the guarded clock writes a file.
         if state.next_cutoffs(&rules, terms).is_empty() {
             return Vec::new();

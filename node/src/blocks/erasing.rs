@@ -91,9 +91,7 @@ impl Erasures {
 
     /// A report that nothing was found.
     pub(crate) fn nothing_found(&self) -> Findings {
-        let mut findings = Findings::default();
-        findings.through = self.through;
-        findings
+        Findings { through: self.through, ..Findings::default() }
     }
 }
 

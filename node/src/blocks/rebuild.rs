@@ -466,8 +466,7 @@ mod tests {
 
     #[test]
     fn a_running_cluster_or_another_tenant_label_stops_a_rebuild() {
-        let mut backup = Backup::default();
-        backup.tenant_label = Some("tenant_id".to_owned());
+        let backup = Backup { tenant_label: Some("tenant_id".to_owned()), ..Backup::default() };
         for (silent_ms, label, refusal) in [
             (None, "tenant_id", ""),
             (Some(RUNNING_MS), "tenant_id", ""),

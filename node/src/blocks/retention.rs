@@ -167,8 +167,10 @@ impl Blocks {
         let state = self.cluster.state();
         self.custody().check::<ConfirmExpiry>().map_err(|refusal| refusal.why)?;
         let now_ms = self.cluster.lease().cluster_time_ms();
-        let mut confirmation = Confirmation::default();
-        confirmation.time_ms = now_ms.ok_or("this node has no lease")?;
+        let mut confirmation = Confirmation {
+            time_ms: now_ms.ok_or("this node has no lease")?,
+            ..Confirmation::default()
+        };
         if !state.records_expiry() {
             return Err("some nodes run an earlier release".to_owned());
         }

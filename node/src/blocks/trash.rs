@@ -29,13 +29,14 @@ impl Blocks {
         let shipping = self.shipping.as_ref()?;
         let now_ms = leased_ms(&self.cluster)?;
         let state = self.cluster.state();
-        let mut rules = RemovalRules::default();
-        rules.options = Arc::unwrap_or_clone(shipping.index().options());
-        rules.deleted = deleted_tenants(&state);
-        rules.owns_foreign = state.settings.owns_foreign && shipping.listings().has_agreed_rule();
-        rules.delay_ms = self.undo_delay_ms();
-        rules.delays_from_ms = state.delays_from_ms();
-        rules.now_ms = self.guarded_ms(now_ms);
+        let rules = RemovalRules {
+            options: Arc::unwrap_or_clone(shipping.index().options()),
+            deleted: deleted_tenants(&state),
+            owns_foreign: state.settings.owns_foreign && shipping.listings().has_agreed_rule(),
+            delay_ms: self.undo_delay_ms(),
+            delays_from_ms: state.delays_from_ms(),
+            now_ms: self.guarded_ms(now_ms),
+        };
         Some(rules)
     }
 

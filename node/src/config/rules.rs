@@ -16,7 +16,6 @@ use super::{Config, MASK};
 
 /// Rules and alerts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct RulesConfig {
     /// The rule files.
     pub files: Vec<RulePattern>,

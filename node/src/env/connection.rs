@@ -20,7 +20,6 @@ pub struct Connection(Box<dyn Socket>, Origin);
 
 /// Where a connection comes from, as far as its listener knows. Each call has it as an extension.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Origin {
     /// The client's address.
     pub address: Option<SocketAddr>,

@@ -28,7 +28,6 @@ const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
 /// A server with the StoreAPI.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct StoreAddress {
     /// `host:port` to connect to.
     pub address: String,

@@ -250,12 +250,12 @@ impl Sink for BuilderSink<'_, '_> {
 
     fn label_limits(&self) -> LabelLimits {
         let of_tenant = self.builder.label_limits();
-        let mut limits = LabelLimits::default();
-        limits.names_max = of_tenant.names_max;
-        limits.name_bytes_max = of_tenant.name_bytes_max;
-        limits.value_bytes_max = of_tenant.value_bytes_max;
-        limits.bytes_max = of_tenant.bytes_max;
-        limits
+        LabelLimits {
+            names_max: of_tenant.names_max,
+            name_bytes_max: of_tenant.name_bytes_max,
+            value_bytes_max: of_tenant.value_bytes_max,
+            bytes_max: of_tenant.bytes_max,
+        }
     }
 
     fn warn(&mut self, what: &dyn Fn() -> String) {

@@ -13,7 +13,6 @@ pub struct RequestLabels {
 
 /// Labels of a refused write request.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-#[non_exhaustive]
 pub struct CodeLabels {
     /// Status code of the response.
     pub code: u16,
@@ -42,7 +41,6 @@ pub struct ResultLabels {
 
 /// Labels of an issuer of tokens.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-#[non_exhaustive]
 pub struct IssuerLabels {
     /// Its name in the users file.
     pub issuer: String,
@@ -50,7 +48,6 @@ pub struct IssuerLabels {
 
 /// Another store that queries read.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-#[non_exhaustive]
 pub struct EndpointLabels {
     /// Its address.
     pub endpoint: String,
@@ -106,7 +103,6 @@ pub struct LiveLabels {
 
 /// Labels of another node.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-#[non_exhaustive]
 pub struct PeerLabels {
     /// Its name.
     pub peer: String,
@@ -135,7 +131,6 @@ pub struct ActorLabels {
 
 /// Labels of a worker of an actor.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-#[non_exhaustive]
 pub struct WorkerLabels {
     /// `cut`, `retention`, `listing`, ...
     pub worker: &'static str,

@@ -11,7 +11,6 @@ pub(super) type Budget = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
 
 /// Labels of the build.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-#[non_exhaustive]
 pub struct BuildLabels {
     /// As `granary version` prints it.
     pub version: &'static str,
@@ -19,7 +18,6 @@ pub struct BuildLabels {
 
 /// Labels of a share of the memory.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-#[non_exhaustive]
 pub struct BudgetLabels {
     /// `head`, `queries`, `writes`, `peer_writes`.
     pub budget: &'static str,

@@ -34,7 +34,6 @@ pub struct RefusalLabels {
 
 /// Labels of the size of a tenant's blocks.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-#[non_exhaustive]
 pub struct StoredLabels {
     /// As in [`TenantLabels`].
     pub tenant: String,
@@ -44,7 +43,6 @@ pub struct StoredLabels {
 
 /// Labels of a metric whose new series are refused.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-#[non_exhaustive]
 pub struct LimitedMetricLabels {
     /// Its tenant.
     pub tenant: String,

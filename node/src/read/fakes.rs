@@ -5,23 +5,28 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 
 use async_trait::async_trait;
+use cluster::ClusterState;
+use cluster::state::Effect;
 use journal::Blocking;
 use parking_lot::Mutex;
 use proto::{Exemplar, Labels, Matcher, MetadataEntry, MetricType, NodeId, SeriesId, TenantName};
 use query::Workers;
 use storage::changes::ChangeLog;
 use storage::chunk::{Aggregates, ENCODING_AGGREGATES};
+use storage::erase::TenantTombstones;
 use storage::head::{ENCODING_EXEMPLARS, TenantStats};
 use storage::packed::SeriesPacker;
 use storage::{Chunk, PackedSeries, Selection, SeriesChunks, StorageError};
+use tokio::time::Instant;
 use ulid::Ulid;
 
-use super::Fanout;
 use super::context::{
-    Budget, ChangeToken, Completeness, FamilyMetadata, LocalReplica, LocalSeries, NodeChanges,
-    Notice, QuerySlot, ReadError, ReadView, RemoteReplicas, RingReplicas, Sources, TenantScope,
-    TimeRange, Views,
+    Budget, ChangeToken, Completeness, FamilyMetadata, LabelRules, LocalReplica, LocalSeries,
+    NodeChanges, Notice, PartialResponse, QuerySlot, ReadContext, ReadError, ReadView,
+    ReaderRequest, RemoteReplicas, RingReplicas, Sources, TenantScope, TenantView, TimeRange,
+    Views,
 };
+use super::select::Pipeline;
 
 /// One node's series.
 #[derive(Clone, Default)]
@@ -254,12 +259,124 @@ impl RemoteReplicas for FakeRemotes {
     }
 }
 
-/// A view that tests change.
-pub struct FakeViews(pub Mutex<ReadView>);
+/// A cluster without a bucket, whose view is the same for all tenants and times.
+pub struct FakeViews {
+    pub view: ReadView,
+    pub state: Mutex<Option<Arc<ClusterState>>>,
+    pub tombstones: TenantTombstones,
+    /// A ring that has nothing of the selected tenants.
+    pub empty_ring: Option<&'static str>,
+    pub stores_exemplars: bool,
+}
+
+impl FakeViews {
+    pub fn of(view: ReadView) -> FakeViews {
+        let (state, tombstones) = Default::default();
+        FakeViews { view, state, tombstones, empty_ring: None, stores_exemplars: true }
+    }
+
+    pub fn with_state(view: ReadView, state: Arc<ClusterState>) -> FakeViews {
+        FakeViews { state: Mutex::new(Some(state)), ..FakeViews::of(view) }
+    }
+}
 
 impl Views for FakeViews {
-    fn view(&self) -> ReadView {
-        self.0.lock().clone()
+    fn view_for(&self, _: TimeRange, _: &[Matcher]) -> TenantView {
+        let (domains, owners) = Default::default();
+        TenantView { view: self.view.clone(), domains, is_narrowed: false, owners }
+    }
+
+    fn may_have(&self, ring: &str, _: &[Matcher], _: TimeRange) -> bool {
+        self.empty_ring != Some(ring)
+    }
+
+    fn deleted_tenants(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn tenants_to_clear(&self, _: Option<NodeId>) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn tombstones(&self, _: &[Matcher], _: Effect) -> TenantTombstones {
+        self.tombstones.clone()
+    }
+
+    fn state(&self) -> Option<Arc<ClusterState>> {
+        self.state.lock().clone()
+    }
+
+    fn corrected_ms(&self, _: &TenantName, _: TimeRange) -> Option<i64> {
+        None
+    }
+
+    fn stores_exemplars(&self) -> bool {
+        self.stores_exemplars
+    }
+
+    fn has_bucket(&self) -> bool {
+        false
+    }
+
+    fn accepted_damage(&self) -> BTreeMap<NodeId, i64> {
+        BTreeMap::new()
+    }
+
+    fn has_imports(&self, _: TimeRange) -> bool {
+        false
+    }
+
+    fn why_time_is_uncertain(&self) -> Option<String> {
+        None
+    }
+
+    fn is_drained(&self) -> bool {
+        false
+    }
+
+    fn has_caught_up(&self) -> bool {
+        true
+    }
+
+    fn why_stray(&self) -> Option<String> {
+        None
+    }
+}
+
+/// One reader's access to all sources.
+#[derive(Clone)]
+pub struct Fanout {
+    /// The sources.
+    pub sources: Sources,
+    /// The tenants that the reader may see.
+    pub scope: TenantScope,
+    /// Label that shows the tenant.
+    pub tenant_label: String,
+    /// Labels that only tell replicas apart and are dropped. If empty, replicas stay apart.
+    pub replica_labels: Vec<String>,
+    /// The resolution to which data may be downsampled, in milliseconds; 0 for raw samples.
+    pub resolution_max_ms: i64,
+    /// Whether the reader takes an incomplete answer, with warnings, instead of an error.
+    pub partial_response: bool,
+    /// When the request times out.
+    pub deadline: Instant,
+    /// The query's slot and memory, shared by all work for it.
+    pub slot: Arc<QuerySlot>,
+}
+
+impl Fanout {
+    pub(super) fn pipeline(&self) -> Pipeline {
+        let Fanout { sources, scope, tenant_label, replica_labels, .. } = self.clone();
+        let labels = LabelRules::of(tenant_label, replica_labels, &sources);
+        let mut request = ReaderRequest::new(scope, labels, &sources);
+        request.resolution_max_ms = self.resolution_max_ms;
+        if self.partial_response {
+            request.partial = PartialResponse::Accepted;
+        }
+        let slot = self.slot.clone();
+        let context =
+            ReadContext { request: request.into(), sources, slot, deadline: self.deadline };
+        Pipeline { context, endpoints: None }
     }
 }
 
@@ -272,7 +389,7 @@ pub fn fanout(sources: Sources, bytes_max: u64) -> Fanout {
         replica_labels: Vec::new(),
         resolution_max_ms: 0,
         partial_response: true,
-        deadline: tokio::time::Instant::now() + std::time::Duration::from_secs(30),
+        deadline: Instant::now() + std::time::Duration::from_secs(30),
         slot: Arc::new(QuerySlot::within(Budget::new(bytes_max))),
     }
 }
@@ -297,6 +414,6 @@ pub fn sources(nodes: u64, ack_copies: usize, replicas: Vec<(u64, FakeReplica)>)
         remote: Arc::new(FakeRemotes(replicas)),
         bucket: None,
         bucket_until_ms: Arc::new(AtomicI64::new(i64::MIN)),
-        views: Arc::new(FakeViews(Mutex::new(view))),
+        views: Arc::new(FakeViews::of(view)),
     }
 }

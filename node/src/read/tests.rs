@@ -7,21 +7,24 @@ use futures::{FutureExt, StreamExt};
 use journal::Blocking;
 use parking_lot::Mutex;
 use prost::Message;
+use proto::TenantName;
 use proto::rpc::{LabelMatcher, LabelsRequest, MetadataRequest, SelectRequest, TenantsRequest};
 use query::Dictionary;
+use storage::changes::Changed;
 use storage::{PackedSeries, Selection};
 use ulid::Ulid;
 
 use super::context::{
     Admission, BucketReader, BucketShare, Completeness, LocalReplica, ReadError, TimeRange,
 };
+use super::fakes::Fanout;
 use super::fakes::{self, FakeReplica};
 use super::fetch::replicas::FromReplicas;
 use super::fetch::replicas::asking::DOWN_NODE_DEADLINE;
 use super::fetch::{SeriesResult, Stage};
 use super::select::SampleUse;
+use super::server;
 use super::sources::wire::pack;
-use super::{Fanout, server};
 
 mod pairs;
 mod table;
@@ -227,6 +230,42 @@ impl FakeBucket {
 impl BucketReader for FakeBucket {
     fn version(&self) -> u64 {
         u64::from(self.changes && !self.asked.lock().is_empty())
+    }
+
+    fn list_version(&self) -> (i64, u64) {
+        (0, 0)
+    }
+
+    fn has_lost_list(&self) -> bool {
+        false
+    }
+
+    fn why_no_queries(&self) -> Option<String> {
+        None
+    }
+
+    fn unrestored_cluster(&self, _: i64) -> Option<String> {
+        None
+    }
+
+    fn cut_off_tenant(&self, _: &Selection) -> Option<TenantName> {
+        None
+    }
+
+    fn pool(&self, _: &Selection, _: BucketShare) -> Option<Blocking> {
+        None
+    }
+
+    fn times_of(&self, _: &Selection, _: BucketShare) -> Option<TimeRange> {
+        None
+    }
+
+    fn mixed_sources(&self, _: &Selection) -> BTreeSet<Ulid> {
+        BTreeSet::new()
+    }
+
+    fn changes(&self, _: &Selection, _: Option<u64>) -> Option<Changed> {
+        None
     }
 
     fn completeness(&self, selection: &Selection, share: BucketShare) -> Completeness {

@@ -60,7 +60,6 @@ pub struct Ingester {
 
 /// Why nothing of a write was acknowledged.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum WriteError {
     /// The request cannot be decoded. A retry does not help.
     #[error("{0}")]

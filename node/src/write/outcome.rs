@@ -45,7 +45,6 @@ pub(super) struct Rejected {
 /// Parts of a request that are no samples and were not stored. They do not fail the request: its
 /// sender would count all its samples as lost.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LeftOut {
     /// Their number.
     pub count: u64,

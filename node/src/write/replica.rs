@@ -61,7 +61,6 @@ pub struct ReplicaOutcome {
 
 /// All that a replica reports about a record. [`ReplicaOutcome`] is released, so new facts go here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ReplicaReport {
     /// What was stored, and what was not. Its conflicts are real ones.
     pub outcome: ReplicaOutcome,

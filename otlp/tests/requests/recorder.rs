@@ -105,12 +105,12 @@ impl Sink for Recorder {
     }
 
     fn label_limits(&self) -> LabelLimits {
-        let mut limits = LabelLimits::default();
-        limits.names_max = 80;
-        limits.name_bytes_max = 1 << 10;
-        limits.value_bytes_max = 4 << 10;
-        limits.bytes_max = 16 << 10;
-        limits
+        LabelLimits {
+            names_max: 80,
+            name_bytes_max: 1 << 10,
+            value_bytes_max: 4 << 10,
+            bytes_max: 16 << 10,
+        }
     }
 
     fn warn(&mut self, what: &dyn Fn() -> String) {

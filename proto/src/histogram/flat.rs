@@ -27,7 +27,6 @@ const FLAG_WHOLE: u8 = 4;
 /// A histogram in plain vectors, which serve one sample after the other without an allocation. The
 /// fields are those of [`FloatHistogram`].
 #[derive(Clone, Debug, Default, PartialEq)]
-#[allow(missing_docs)]
 pub struct FlatHistogram {
     pub counter_reset_hint: CounterResetHint,
     pub schema: i32,
@@ -43,7 +42,6 @@ pub struct FlatHistogram {
 
 /// Why a sent histogram can never be stored.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
-#[non_exhaustive]
 pub enum InvalidHistogram {
     /// Its message is malformed.
     #[error("histogram is not validly encoded")]

@@ -33,7 +33,6 @@ pub enum DurationExpr {
 
 /// Operators and functions of two durations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum DurationOp {
     Add,
     Sub,

@@ -8,7 +8,6 @@ use crate::functions::Type;
 
 /// Binary operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)]
 pub enum BinaryOp {
     Add,
     Sub,
@@ -115,7 +114,6 @@ impl fmt::Display for BinaryOp {
 
 /// Aggregation operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)]
 pub enum AggregateOp {
     Sum,
     Avg,

@@ -40,7 +40,6 @@ pub struct SelectionCache {
 
 /// The use of a [`SelectionCache`]. Each selector counts once for each block.
 #[derive(Clone, Copy, Debug)]
-#[non_exhaustive]
 pub struct SelectionCacheStats {
     /// Selections that it had.
     pub hits: u64,

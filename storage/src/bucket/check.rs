@@ -29,7 +29,6 @@ const BLOCK: &str = "block/00000000000000000000000000";
 
 /// What a step has found.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Outcome {
     /// The store behaves as granary needs it.
     Passed,

@@ -61,7 +61,6 @@ const ERASE: &str = "erase";
 
 /// The blocks that are rewritten, and those to which the usual delete delay does not apply.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Erasure {
     /// The blocks with samples of deleted series.
     pub blocks: BTreeSet<Ulid>,

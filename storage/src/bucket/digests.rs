@@ -6,7 +6,6 @@ use super::{BucketIndex, ListedBlock};
 
 /// The blocks that a node reads, in short.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Digests {
     /// Equal on nodes that read the same blocks.
     pub all: u64,

@@ -31,7 +31,6 @@ pub enum Marker {
 
 /// A marker that the bucket has.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct FoundMarker {
     /// Its cluster.
     pub cluster: String,

@@ -16,7 +16,6 @@ const BYTES_MAX: u64 = 128 << 20;
 
 /// A document in a cluster's folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum ClusterRecord {
     /// Shows how far the cluster got, and when it last ran.
     Heartbeat,

@@ -31,7 +31,6 @@ pub(crate) fn private_pages(store: Arc<dyn ObjectStore>) -> Arc<Pages> {
 
 /// Why a block with deleted samples is still in the bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-#[non_exhaustive]
 pub enum Obstacle {
     /// A job has yet to rewrite it.
     NotRewritten,

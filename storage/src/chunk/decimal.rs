@@ -17,7 +17,6 @@ const SAMPLES_MAX: usize = 1_920;
 
 /// Which chunks of floats a merge on a node's disk writes as decimal chunks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Packing {
     /// None: the result is a standard block.
     #[default]

@@ -57,7 +57,6 @@ pub struct Appended {
 
 /// All that became of a batch. [`Appended`] is released, so new facts go here.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct AppendReport {
     /// What was stored, and what was not. Its conflicts are real ones.
     pub appended: Appended,

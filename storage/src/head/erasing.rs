@@ -14,7 +14,6 @@ use crate::series::Selection;
 
 /// What the head has of deleted samples.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct DeletedInHead {
     /// The deletions that cover some of its samples or exemplars.
     pub deletions: BTreeSet<String>,

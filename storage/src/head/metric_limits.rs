@@ -52,7 +52,6 @@ impl MetricLimits {
 
 /// Why a metric gets no new series.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum MetricLimit {
     /// It has as many as it may.
     Series,
@@ -72,7 +71,6 @@ impl MetricLimit {
 
 /// Why a series in [`super::Appended::over_quota`] was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MetricRefusal {
     /// The limit.
     pub limit: MetricLimit,
@@ -103,7 +101,6 @@ impl MetricRefusal {
 
 /// A metric whose new series were refused in the last minutes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct LimitedMetric {
     /// Its tenant.
     pub tenant: TenantName,

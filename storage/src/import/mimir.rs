@@ -29,7 +29,6 @@ const PARTS_AT_ONCE: usize = 4;
 
 /// The system that has written a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Writer {
     /// Its queries show no external labels.
     Mimir,

@@ -13,7 +13,6 @@ use crate::erase::{may_have, trim};
 
 /// What an import does not take as it is. A tombstone stands for some series at some times.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Sieve {
     /// If there are any, only what they cover is imported. All must have the same times.
     pub only: Vec<Tombstone>,
@@ -27,7 +26,6 @@ pub struct Sieve {
 
 /// What an import has met so far. Tombstones appear by their `deletion`.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct Sifted {
     /// The exceptions for which something was left out.
     pub excepted: BTreeSet<String>,

@@ -48,7 +48,6 @@ pub trait Exporter {
 
 /// What is imported of a running VictoriaMetrics, and how.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ExportOptions {
     /// In milliseconds.
     pub times: Range<i64>,

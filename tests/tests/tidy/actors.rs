@@ -17,15 +17,13 @@ const NEED_A_PERMIT: [&str; 10] = [
 ];
 
 /// A call, and the files below `node/src` that may make it.
-const OWNERS: [(&str, &[&str]); 7] = [
+const OWNERS: [(&str, &[&str]); 6] = [
     ("blocks.cut(", &["actors/cutting.rs"]),
     ("cutting::{", &["actors/cut.rs", "actors/early_cut.rs", "actors/purge.rs"]),
     ("head.forget_", &["actors/early_cut.rs", "actors/purge.rs"]),
     ("Rebuild::of(", &["actors/takeover.rs"]),
     (".refresh_if_due(", &["actors/ticking.rs"]),
     ("blocks.upload(", &["actors/ticking.rs"]),
-    // It writes a marker, and remains for other programs.
-    (".check_owner(", &[]),
 ];
 
 fn node_files() -> impl Iterator<Item = Source> {

@@ -3,8 +3,8 @@
 use super::*;
 
 /// A folder may import only those before it.
-const FOLDERS: [&str; 9] =
-    ["context", "sources", "fetch", "decode", "merge", "select", "evaluation", "lookups", "facade"];
+const FOLDERS: [&str; 8] =
+    ["context", "sources", "fetch", "decode", "merge", "select", "evaluation", "lookups"];
 
 /// The code that may read the data of a source, below `node/src/read/`.
 const READ_SOURCES: [&str; 3] = ["context", "sources", "fetch/replicas"];
@@ -31,10 +31,10 @@ fn may_import(folder: &str, named: &str) -> bool {
 
 #[test]
 fn the_folders_of_read_import_in_one_direction() {
-    let example = "usesuper::a;usesuper::super::merge::b;crate::read::{c};crate::read::Fanout";
-    assert_eq!(named_in_read("decode/x.rs", example), ["", "Fanout", "merge"]);
+    let example = "usesuper::a;usesuper::super::merge::b;crate::read::{c};crate::read::Querier";
+    assert_eq!(named_in_read("decode/x.rs", example), ["", "Querier", "merge"]);
     assert!(may_import("merge", "decode") && !may_import("decode", "merge"));
-    assert!(!may_import("lookups", "fetch") && !may_import("lookups", "Fanout"));
+    assert!(!may_import("lookups", "fetch") && !may_import("lookups", "Querier"));
     let mut wrong = Vec::new();
     for source in files(&[".rs"]).iter().filter(|source| !source.is_test()) {
         let Some(path) = source.path.strip_prefix("node/src/read/") else { continue };
@@ -58,8 +58,6 @@ fn no_reader_reaches_a_source_except_through_the_pipeline() {
         }
         let code = code(source);
         let mut banned = vec!["sources.local", "sources.remote", "sources.bucket", "letSources{"];
-        // It is a facade for other programs.
-        banned.extend(path.is_empty().then_some("Fanout{"));
         banned.retain(|text| code.contains(text));
         wrong.extend(banned.iter().map(|text| format!("{}: {text}", source.path)));
     }

@@ -24,7 +24,6 @@ const AHEAD_MS_MAX: i64 = 3_600_000;
 /// The part that a deletion has in a correction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-#[non_exhaustive]
 pub enum Correction {
     /// It hides a revision that is being uploaded, and has the deletion that is to follow.
     Staging(Box<SeriesDeletion>),

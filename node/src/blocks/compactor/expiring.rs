@@ -36,11 +36,13 @@ impl Compactor {
     /// What shorter retentions delete or hide, whether or not jobs run. The call blocks.
     pub(super) fn shortenings(&self, jobs: &[Job]) -> Option<Vec<Shortening>> {
         let index = self.shipping.index();
-        let mut rules = RemovalRules::default();
-        rules.options = Arc::unwrap_or_clone(index.options());
-        rules.delay_ms = millis(self.agreed_delete_delay());
-        rules.delays_from_ms = self.cluster.state().delays_from_ms();
-        rules.now_ms = self.cluster.lease().cluster_time_ms()?;
+        let rules = RemovalRules {
+            options: Arc::unwrap_or_clone(index.options()),
+            delay_ms: millis(self.agreed_delete_delay()),
+            delays_from_ms: self.cluster.state().delays_from_ms(),
+            now_ms: self.cluster.lease().cluster_time_ms()?,
+            ..RemovalRules::default()
+        };
         Some(index.listing().shortenings(&rules, &self.retentions(), self.range_ms, jobs))
     }
 
@@ -86,8 +88,8 @@ impl Compactor {
         let own = self.cluster.node_id();
         let known = state.job_troubles().find(|(id, _)| *id == own);
         let known = known.map(|(_, trouble)| trouble.clone()).unwrap_or_default();
-        let mut trouble = JobTrouble::default();
-        trouble.errors = self.last_round.lock().errors.clone();
+        let mut trouble =
+            JobTrouble { errors: self.last_round.lock().errors.clone(), ..JobTrouble::default() };
         // The others must learn of a corrected retention before they delete again.
         let reported = state.settings.of_nodes.get(&own).map(|it| it.bucket_retention);
         trouble.refuses_limits = self.limits.is_refused()

@@ -180,10 +180,7 @@ impl Listings {
     }
 
     /// Marks a free bucket, and renews an old marker.
-    pub(in crate::blocks) async fn keep_marker(
-        &self,
-        ownership: &Ownership,
-    ) -> Result<(), StorageError> {
+    async fn keep_marker(&self, ownership: &Ownership) -> Result<(), StorageError> {
         let own = self.marking_cluster().unwrap_or_default();
         match ownership {
             Ownership::Own(Some(found)) if self.passed(Some(found.written_ms)) > MARKER_AGE_MAX => {

@@ -152,7 +152,7 @@ async fn an_answer_that_may_be_short_says_so_or_fails() {
 async fn without_a_lease_or_all_data_answers_are_flagged() {
     let mut cut_off = three(&[1, 2, 3]);
     let view = ReadView { is_lease_valid: false, ..cut_off.views.view() };
-    cut_off.views = Arc::new(FakeViews(parking_lot::Mutex::new(view)));
+    cut_off.views = Arc::new(FakeViews::of(view));
     assert!(get(cut_off, COUNT).await.1["warnings"][0].as_str().unwrap().contains("majority"));
     let mut replaying = replica();
     replaying.partial = Some("it replays".to_owned());

@@ -13,7 +13,6 @@ use super::{ReadContext, TenantScope};
 
 /// A moment in the history of a node's head and blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct ChangeToken {
     /// Differs for each start of a process.
     pub(crate) process: u64,
@@ -23,7 +22,6 @@ pub struct ChangeToken {
 
 /// What has changed of a selection on one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct NodeChanges {
     pub(crate) token: ChangeToken,
     /// No selected sample before this time has changed; `None` if none has.

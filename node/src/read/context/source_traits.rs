@@ -175,7 +175,6 @@ impl FamilyMetadata {
 
 /// Selects metadata.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct MetadataSelection {
     /// Matchers on the tenant's name; all must match.
     pub tenants: Vec<Matcher>,
@@ -202,7 +201,6 @@ impl MetadataSelection {
 
 /// Metadata in order of tenants and families.
 #[derive(Debug, Default)]
-#[non_exhaustive]
 pub struct MetadataPage {
     /// The entries. They may include some that the selection does not match.
     pub families: Vec<FamilyMetadata>,
@@ -348,46 +346,26 @@ pub trait BucketReader: Send + Sync {
     /// the same version: a compaction may have moved samples from one read's blocks to the other's.
     fn version(&self) -> u64;
     /// The cluster time of the bucket listing, and a digest of its set of blocks.
-    fn list_version(&self) -> (i64, u64) {
-        (0, 0)
-    }
+    fn list_version(&self) -> (i64, u64);
     /// Whether other nodes' lists were missing recently: this may be a copy of their bucket.
-    fn has_lost_list(&self) -> bool {
-        false
-    }
+    fn has_lost_list(&self) -> bool;
     /// Why the bucket shows that this node must not serve queries.
-    fn why_no_queries(&self) -> Option<String> {
-        None
-    }
+    fn why_no_queries(&self) -> Option<String>;
     /// A former cluster that ran until this time or later, and whose rules or deletions are in the
     /// bucket, but not in effect.
-    fn unrestored_cluster(&self, _since_ms: i64) -> Option<String> {
-        None
-    }
+    fn unrestored_cluster(&self, since_ms: i64) -> Option<String>;
     /// A tenant whose shortened retention hides selected blocks that are not deleted yet.
-    fn cut_off_tenant(&self, _selection: &Selection) -> Option<TenantName> {
-        None
-    }
+    fn cut_off_tenant(&self, selection: &Selection) -> Option<TenantName>;
     /// The pool on which to poll a read of this share, if the read may use much CPU.
-    fn pool(&self, _selection: &Selection, _share: BucketShare) -> Option<Blocking> {
-        None
-    }
+    fn pool(&self, selection: &Selection, share: BucketShare) -> Option<Blocking>;
     /// The time range of the share's blocks that the selection needs; `None` if it needs none.
-    fn times_of(&self, _selection: &Selection, _share: BucketShare) -> Option<TimeRange> {
-        None
-    }
+    fn times_of(&self, selection: &Selection, share: BucketShare) -> Option<TimeRange>;
     /// The value for [`Selection::except_blocks`].
-    fn mixed_sources(&self, _selection: &Selection) -> BTreeSet<Ulid> {
-        BTreeSet::new()
-    }
+    fn mixed_sources(&self, selection: &Selection) -> BTreeSet<Ulid>;
     /// The changes of a selection's tenants and times since a token; `None` if it cannot tell.
-    fn changes(&self, _selection: &Selection, _since: Option<u64>) -> Option<Changed> {
-        None
-    }
+    fn changes(&self, selection: &Selection, since: Option<u64>) -> Option<Changed>;
     /// Whether a read of a share's blocks would be complete, as far as that is known without it.
-    fn completeness(&self, _selection: &Selection, _share: BucketShare) -> Completeness {
-        Completeness::partial(NO_CHANGES)
-    }
+    fn completeness(&self, selection: &Selection, share: BucketShare) -> Completeness;
     /// Selected series of a share's blocks, without the blocks in `except`.
     async fn select(
         &self,

@@ -73,7 +73,6 @@ impl ReadView {
 
 /// The cluster as a read of some tenants needs it.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct TenantView {
     /// A hashring appears once for each set of nodes that these tenants live on.
     pub view: ReadView,
@@ -88,72 +87,42 @@ pub struct TenantView {
 /// Gives reads access to the current cluster state.
 pub trait Views: Send + Sync {
     /// The current view.
-    fn view(&self) -> ReadView;
+    fn view(&self) -> ReadView {
+        self.view_of(TimeRange::ALWAYS)
+    }
     /// The current view for a read of these times.
-    fn view_of(&self, _times: TimeRange) -> ReadView {
-        self.view()
+    fn view_of(&self, times: TimeRange) -> ReadView {
+        self.view_for(times, &[]).view
     }
     /// The current view for a read of these times, and of the tenants that the matchers select.
-    fn view_for(&self, times: TimeRange, _tenants: &[Matcher]) -> TenantView {
-        let (domains, owners) = Default::default();
-        TenantView { view: self.view_of(times), domains, is_narrowed: false, owners }
-    }
+    fn view_for(&self, times: TimeRange, tenants: &[Matcher]) -> TenantView;
     /// Whether a ring may have samples of these times of a tenant that the matchers select.
-    fn may_have(&self, _ring: &str, _tenants: &[Matcher], _times: TimeRange) -> bool {
-        true
-    }
+    fn may_have(&self, ring: &str, tenants: &[Matcher], times: TimeRange) -> bool;
     /// The tenants that are being deleted. No source may show them.
-    fn deleted_tenants(&self) -> Vec<String> {
-        Vec::new()
-    }
+    fn deleted_tenants(&self) -> Vec<String>;
     /// The deleted tenants whose old samples a node still has to clear; `None` is this node.
-    fn tenants_to_clear(&self, _node: Option<NodeId>) -> Vec<String> {
-        Vec::new()
-    }
-    /// The tombstones of the tenants that the matchers select. The default is for a view without
-    /// deletions: a view that wraps another one must forward this, or deleted series show again.
-    fn tombstones(&self, _tenants: &[Matcher], _effect: Effect) -> TenantTombstones {
-        TenantTombstones::new()
-    }
-    /// The state with the cutoffs of retention rules. A view that wraps another must forward it.
-    fn state(&self) -> Option<Arc<cluster::ClusterState>> {
-        None
-    }
+    fn tenants_to_clear(&self, node: Option<NodeId>) -> Vec<String>;
+    /// The tombstones of the tenants that the matchers select.
+    fn tombstones(&self, tenants: &[Matcher], effect: Effect) -> TenantTombstones;
+    /// The state with the cutoffs of retention rules.
+    fn state(&self) -> Option<Arc<cluster::ClusterState>>;
     /// When the tenant's last correction that overlaps these times took effect.
-    fn corrected_ms(&self, _tenant: &TenantName, _times: TimeRange) -> Option<i64> {
-        None
-    }
+    fn corrected_ms(&self, tenant: &TenantName, times: TimeRange) -> Option<i64>;
     /// Whether all nodes support exemplar queries. Until they do, no exemplars are stored.
-    fn stores_exemplars(&self) -> bool {
-        true
-    }
+    fn stores_exemplars(&self) -> bool;
     /// Whether the cluster has a bucket, whatever this node's flags say.
-    fn has_bucket(&self) -> bool {
-        false
-    }
+    fn has_bucket(&self) -> bool;
     /// The nodes whose data loss an operator has accepted and no shared bucket makes up for, each
     /// with the time before which its samples have expired.
-    fn accepted_damage(&self) -> BTreeMap<NodeId, i64> {
-        BTreeMap::new()
-    }
+    fn accepted_damage(&self) -> BTreeMap<NodeId, i64>;
     /// Whether the cluster has listed imported or adopted blocks of these times.
-    fn has_imports(&self, _times: TimeRange) -> bool {
-        false
-    }
+    fn has_imports(&self, times: TimeRange) -> bool;
     /// Why the default evaluation time of a query ("now") may be wrong.
-    fn why_time_is_uncertain(&self) -> Option<String> {
-        None
-    }
+    fn why_time_is_uncertain(&self) -> Option<String>;
     /// Whether this node is leaving the cluster, or has left it.
-    fn is_drained(&self) -> bool {
-        false
-    }
+    fn is_drained(&self) -> bool;
     /// Whether this process has ever had a lease. Until then its state may miss deletions.
-    fn has_caught_up(&self) -> bool {
-        true
-    }
+    fn has_caught_up(&self) -> bool;
     /// Why this node does not belong to the cluster of its seeds.
-    fn why_stray(&self) -> Option<String> {
-        None
-    }
+    fn why_stray(&self) -> Option<String>;
 }

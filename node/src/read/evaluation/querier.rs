@@ -54,7 +54,6 @@ pub struct QueryParts {
 
 /// The choices of one reader. [`Querier::options`] gives the node's defaults.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct QueryOptions {
     /// The tenants that the reader may see. Their limits apply.
     pub scope: TenantScope,

@@ -28,7 +28,6 @@ const PARSED_AT_ONCE_BYTES_MAX: usize = 160;
 
 /// Why a query has no answer.
 #[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
 pub enum QuerierError {
     /// The deadline passed while the query waited for this limit. The reader should retry.
     #[error("query timed out in query queue: {0}")]

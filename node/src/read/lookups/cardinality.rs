@@ -29,7 +29,6 @@ pub type Count = (String, u64);
 
 /// The series in memory. Each list has the greatest counts first.
 #[derive(Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Cardinality {
     /// Number of series.
     pub series: u64,

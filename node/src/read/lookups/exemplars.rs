@@ -111,26 +111,15 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::read::context::{ReadView, Views};
-    use crate::read::fakes::{fanout, sources};
-
-    struct OldState(ReadView);
-
-    impl Views for OldState {
-        fn view(&self) -> ReadView {
-            self.0.clone()
-        }
-
-        fn stores_exemplars(&self) -> bool {
-            false
-        }
-    }
+    use crate::read::context::ReadView;
+    use crate::read::fakes::{FakeViews, fanout, sources};
 
     #[tokio::test]
     async fn only_a_node_with_a_lease_knows_that_there_are_no_exemplars_yet() {
         for (is_lease_valid, warnings) in [(true, 0), (false, 1)] {
             let mut sources = sources(3, 2, Vec::new());
-            sources.views = Arc::new(OldState(ReadView { is_lease_valid, ..sources.views.view() }));
+            let view = ReadView { is_lease_valid, ..sources.views.view() };
+            sources.views = Arc::new(FakeViews { stores_exemplars: false, ..FakeViews::of(view) });
             let pipeline = fanout(sources, u64::MAX).pipeline();
             let found = exemplars(&pipeline, &[], TimeRange::ALWAYS).await.unwrap();
             assert_eq!((found.items.len(), found.warnings.len()), (0, warnings));

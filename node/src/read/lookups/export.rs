@@ -28,7 +28,6 @@ const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_count", "_sum", "_bucket"];
 
 /// The series and samples that a reader wants.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct ExportRequest {
     /// A series counts if it matches any of them.
     pub selectors: Selectors,

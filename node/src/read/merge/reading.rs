@@ -208,7 +208,5 @@ fn substitute_at(times_ms: &[Range<i64>], ranges: &Ranges) -> Substitute {
             [times.start, times.end].map(|ms| ranges.steps_over(ms..=i64::MAX).start);
         from..until
     });
-    let mut substitute = Substitute::default();
-    substitute.steps = steps.filter(|it| !it.is_empty()).collect();
-    substitute
+    Substitute { steps: steps.filter(|it| !it.is_empty()).collect(), ..Substitute::default() }
 }

@@ -156,11 +156,12 @@ impl UsageQuestion {
 
     pub(crate) fn grouping(&self, selections: &[Selection], tenant: &str) -> Grouping {
         let own = selections.iter().filter(|it| it.tenants.iter().all(|it| it.matches(tenant)));
-        let mut grouping = Grouping::default();
-        // Group by metric even without a label, so that both kinds of report share the cache.
-        grouping.label = self.label.as_deref().unwrap_or(METRIC_NAME).to_owned();
-        grouping.selectors = own.map(|selection| selection.matchers.clone()).collect();
-        grouping
+        Grouping {
+            // Group by metric even without a label, so that both kinds of report share the cache.
+            label: self.label.as_deref().unwrap_or(METRIC_NAME).to_owned(),
+            selectors: own.map(|selection| selection.matchers.clone()).collect(),
+            ..Grouping::default()
+        }
     }
 }
 

@@ -21,14 +21,6 @@ impl Views for ClusterViews {
         self.0.health().why_time_is_uncertain()
     }
 
-    fn view(&self) -> ReadView {
-        self.view_of(TimeRange::ALWAYS)
-    }
-
-    fn view_of(&self, times: TimeRange) -> ReadView {
-        self.view_for(times, &[]).view
-    }
-
     fn view_for(&self, times: TimeRange, tenants: &[Matcher]) -> TenantView {
         let lease = self.0.lease();
         // In this order: a node gets a lease only after it has caught up with the state.

@@ -19,31 +19,16 @@ use serde_json::json;
 use self::world::{END_MS, SCENARIOS, Scenario, Stored, World};
 use crate::config::QueryConfig;
 use crate::env::SystemClock;
-use crate::read::context::{Admission, ReadView, ReaderKind, TenantScope, TimeRange, Views};
+use crate::read::context::{Admission, ReaderKind, TenantScope, TimeRange};
 use crate::read::evaluation::rule_queries::RuleBatch;
 use crate::read::evaluation::{Querier, QueryParts};
-use crate::read::fakes::{FakeReplica, sources};
+use crate::read::fakes::{FakeReplica, FakeViews, sources};
 use crate::read::lookups::export::{ChunkForm, ExportRequest};
 
 const FIRST_MS: i64 = 302_500;
 
 /// The values of a query by time, and by the labels of their series.
 type Points = BTreeMap<i64, BTreeMap<String, f64>>;
-
-struct PairViews {
-    view: ReadView,
-    state: Arc<ClusterState>,
-}
-
-impl Views for PairViews {
-    fn view(&self) -> ReadView {
-        self.view.clone()
-    }
-
-    fn state(&self) -> Option<Arc<ClusterState>> {
-        Some(self.state.clone())
-    }
-}
 
 struct PairNode(Querier);
 
@@ -72,7 +57,7 @@ impl PairNode {
             state["pairs"] = json!({"all": {"t/pair": pair}, "revision": 1});
         }
         let state = Arc::new(serde_json::from_value(state).unwrap());
-        sources.views = Arc::new(PairViews { view: sources.views.view(), state });
+        sources.views = Arc::new(FakeViews::with_state(sources.views.view(), state));
         PairNode(Querier::new(QueryParts {
             sources,
             clock: Arc::new(SystemClock),

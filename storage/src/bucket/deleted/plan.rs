@@ -20,7 +20,6 @@ use crate::survey::Amount;
 
 /// What the plan depends on beside the list.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct RemovalRules {
     /// How blocks are read.
     pub options: ReadOptions,
@@ -38,7 +37,6 @@ pub struct RemovalRules {
 
 /// The next step for a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Removal {
     /// The block.
     pub ulid: Ulid,
@@ -50,7 +48,6 @@ pub struct Removal {
 
 /// What happens to a block, and why.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum RemovalStep {
     /// It is deleted, because its tenant is being deleted.
     EraseAsOrdered,
@@ -64,7 +61,6 @@ pub enum RemovalStep {
 
 /// Hidden blocks of one tenant that will be deleted unless an operator objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct Trash {
     /// The tenant.
     pub tenant: String,
@@ -80,7 +76,6 @@ pub struct Trash {
 /// Why blocks are in the trash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-#[non_exhaustive]
 pub enum TrashReason {
     /// They are older than the deletion of their tenant, and turned up after it.
     DeletedTenant,

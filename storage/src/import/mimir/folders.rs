@@ -28,7 +28,6 @@ pub(super) type Objects = BTreeMap<String, ObjectMeta>;
 
 /// The folder of a tenant.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Folder {
     /// The tenant.
     pub name: String,

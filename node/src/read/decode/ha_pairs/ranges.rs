@@ -127,8 +127,7 @@ impl Choice {
         aggregate: Aggregate,
         ranges: &Ranges,
     ) -> Substitute {
-        let mut substitute = Substitute::default();
-        substitute.continues = self.continues;
+        let mut substitute = Substitute { continues: self.continues, ..Substitute::default() };
         let start_ms = *ranges.at(steps[0].start).start();
         let mut end = steps[steps.len() - 1].end;
         let slow_ms = match self.source {

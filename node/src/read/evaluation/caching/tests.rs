@@ -10,9 +10,9 @@ use query::QueryTimes;
 use super::*;
 use crate::config::QueryConfig;
 use crate::metrics::{Metrics, ResultLabels};
-use crate::read::context::{Admission, Notice, ReadView, RingReplicas, Sources, TimeRange, Views};
+use crate::read::context::{Admission, Notice, RingReplicas, Sources};
 use crate::read::evaluation::{Querier, QueryOptions, QueryParts};
-use crate::read::fakes::{FakeReplica, sources};
+use crate::read::fakes::{FakeReplica, FakeViews, sources};
 use crate::tenants::label_policy::{Allowed, LabelPolicy};
 
 const MINUTE_MS: i64 = 60_000;
@@ -37,18 +37,6 @@ struct AfterSamples;
 impl WallClock for AfterSamples {
     fn now_ms(&self) -> i64 {
         100 * MINUTE_MS
-    }
-}
-
-struct TwoRings(ReadView);
-
-impl Views for TwoRings {
-    fn view(&self) -> ReadView {
-        self.0.clone()
-    }
-
-    fn may_have(&self, ring: &str, _: &[Matcher], _: TimeRange) -> bool {
-        ring != "other"
     }
 }
 
@@ -89,7 +77,7 @@ impl Dashboard {
         view.live = self.nodes.iter().map(|(node, _)| NodeId(*node)).collect();
         let other = self.other_ring.map(|node| RingReplicas::of("other", 1, [NodeId(node)].into()));
         view.rings.extend(other);
-        sources.views = Arc::new(TwoRings(view));
+        sources.views = Arc::new(FakeViews { empty_ring: Some("other"), ..FakeViews::of(view) });
         sources
     }
 

@@ -201,9 +201,7 @@ mod tests {
 
     fn having(tenants: impl IntoIterator<Item = (u8, ShardSet)>) -> Located {
         let tenants = tenants.into_iter().map(|(number, shards)| {
-            let mut found = Found::default();
-            found.shards = shards;
-            found.series = u64::from(shards.count());
+            let found = Found { shards, series: u64::from(shards.count()) };
             (tenant(number), found)
         });
         let response = Empty { completeness: Completeness::complete(), restarted_ms: 0 };

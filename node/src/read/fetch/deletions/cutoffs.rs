@@ -49,31 +49,14 @@ pub(super) fn of(
 mod tests {
     use cluster::ClusterState;
     use cluster::state::{Cutoffs, RetentionRule};
-    use parking_lot::Mutex;
     use proto::Matcher;
     use serde_json::json;
 
     use super::*;
     use crate::read::context::ReaderKind;
-    use crate::read::context::{ReadView, Views};
-    use crate::read::fakes::{fanout, sources};
+    use crate::read::fakes::{FakeViews, fanout, sources};
 
     const DAY_MS: i64 = 86_400_000;
-
-    struct Moving {
-        inner: Arc<dyn Views>,
-        state: Mutex<Arc<ClusterState>>,
-    }
-
-    impl Views for Moving {
-        fn view(&self) -> ReadView {
-            self.inner.view()
-        }
-
-        fn state(&self) -> Option<Arc<ClusterState>> {
-            Some(self.state.lock().clone())
-        }
-    }
 
     /// Tenant `a` keeps `up` for a week, with final and pending cutoffs as of these days.
     fn state(final_day: i64, pending_day: Option<i64>) -> Arc<ClusterState> {
@@ -95,7 +78,7 @@ mod tests {
         Arc::new(serde_json::from_value(state).unwrap())
     }
 
-    fn query_on(views: &Arc<Moving>) -> ReadContext {
+    fn query_on(views: &Arc<FakeViews>) -> ReadContext {
         let mut sources = sources(1, 1, Vec::new());
         sources.views = views.clone();
         fanout(sources, u64::MAX).pipeline().context
@@ -111,32 +94,32 @@ mod tests {
 
     #[tokio::test]
     async fn a_query_keeps_its_cutoffs_and_warns_once_samples_after_them_may_be_erased() {
-        let inner = sources(1, 1, Vec::new()).views;
-        let views = Arc::new(Moving { inner, state: Mutex::new(state(100, None)) });
+        let view = sources(1, 1, Vec::new()).views.view();
+        let views = Arc::new(FakeViews::with_state(view, state(100, None)));
         let early = query_on(&views);
         assert_eq!(read(&early, 0), (Some(93), false));
         assert_eq!(early.request.cutoffs_hash(), query_on(&views).request.cutoffs_hash());
 
-        *views.state.lock() = state(100, Some(101));
+        *views.state.lock() = Some(state(100, Some(101)));
         let late = query_on(&views);
         assert_eq!([read(&early, 0), read(&late, 0)], [(Some(93), false), (Some(94), false)]);
         assert_ne!(early.request.cutoffs_hash(), late.request.cutoffs_hash());
 
-        *views.state.lock() = state(101, None);
+        *views.state.lock() = Some(state(101, None));
         assert_eq!([read(&early, 0), read(&late, 0)], [(Some(93), true), (Some(94), false)]);
         assert_eq!(read(&early, 99), (None, false));
     }
 
     #[tokio::test]
     async fn a_rule_ignores_a_shortening_until_it_is_final_and_is_then_told_to_try_again() {
-        let inner = sources(1, 1, Vec::new()).views;
-        let views = Arc::new(Moving { inner, state: Mutex::new(state_with(100, Some(105), &[0])) });
+        let view = sources(1, 1, Vec::new()).views.view();
+        let views = Arc::new(FakeViews::with_state(view, state_with(100, Some(105), &[0])));
         let query = query_on(&views);
         let mut rule = query_on(&views);
         Arc::make_mut(&mut rule.request).reader = ReaderKind::Rule;
         assert_eq!([read(&query, 0), read(&rule, 0)], [(Some(98), false), (Some(93), false)]);
 
-        *views.state.lock() = state(105, None);
+        *views.state.lock() = Some(state(105, None));
         assert_eq!([read(&query, 0), read(&rule, 0)], [(Some(98), false), (Some(93), true)]);
     }
 }

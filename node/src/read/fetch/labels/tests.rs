@@ -8,12 +8,13 @@ use proto::{Labels, MatchOp};
 
 use super::*;
 use crate::config::Config;
-use crate::read::Fanout;
 use crate::read::context::TimeRange;
 use crate::read::context::label_rules::EXPORTED;
 use crate::read::fakes;
 use crate::read::fakes::FakeReplica;
+use crate::read::fakes::Fanout;
 use crate::read::fetch::fakes::{FakeStage, context_with, labels_in, selection};
+use crate::read::lookups::names;
 use crate::read::lookups::names::{as_labels, label_sets, label_values};
 use crate::read::select::Pipeline;
 use crate::read::sources::local::shown_labels;
@@ -175,7 +176,11 @@ proptest! {
 #[tokio::test]
 async fn a_name_with_endless_prefixes_is_refused() {
     let selectors = vec![vec![Matcher::equal(&(EXPORTED.repeat(9_000) + "tenant_id"), "a")]];
-    let error = fanout(&[]).label_sets(&selectors, TimeRange::ALWAYS).await.unwrap_err();
+    let fanout = fanout(&[]);
+    let as_labels = names::as_labels(&fanout.slot);
+    let error = names::label_sets(&fanout.pipeline(), &selectors, TimeRange::ALWAYS, as_labels)
+        .await
+        .unwrap_err();
     assert!(matches!(&error, ReadError::Limit(text) if text.contains("8 times")), "{error}");
 }
 
@@ -183,7 +188,9 @@ async fn a_name_with_endless_prefixes_is_refused() {
 async fn the_values_of_a_replica_label_are_the_servers() {
     let mut fanout = fanout(&[[("server", "a")].into(), [("server", "b")].into()]);
     fanout.replica_labels = vec!["server".to_owned()];
-    let found = fanout.label_values("server", &Vec::new(), TimeRange::ALWAYS).await.unwrap();
+    let found = names::label_values(&fanout.pipeline(), "server", &Vec::new(), TimeRange::ALWAYS)
+        .await
+        .unwrap();
     assert_eq!(Vec::from_iter(found.items), ["a", "b"]);
 }
 

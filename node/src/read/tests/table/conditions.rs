@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use cluster::state::{Cutoffs, Effect, REVISION_LABEL, RetentionRule, SeriesDeletion};
+use cluster::state::{Cutoffs, REVISION_LABEL, RetentionRule, SeriesDeletion};
 use cluster::{ClusterState, WallClock};
 use journal::Blocking;
 use proto::tombstones::{Tombstone, Tombstones};
@@ -21,11 +21,10 @@ use ulid::Ulid;
 
 use crate::config::QueryConfig;
 use crate::read::context::{
-    Admission, BucketReader, BucketShare, Completeness, Notice, ReadError, ReadView, TenantScope,
-    Views,
+    Admission, BucketReader, BucketShare, Completeness, Notice, ReadError, TenantScope, TimeRange,
 };
 use crate::read::evaluation::{Querier, QueryParts, ResultCache};
-use crate::read::fakes::{FakeRemotes, FakeReplica, sources};
+use crate::read::fakes::{FakeRemotes, FakeReplica, FakeViews, sources};
 use crate::tenants::label_policy::{Allowed, LabelPolicy};
 use crate::tracking::Question;
 
@@ -179,7 +178,8 @@ impl Condition {
         let peer = FakeReplica { notice: self.injected(), changes, ..FakeReplica::default() };
         let peers = [(NodeId(2), peer)].into_iter().filter(|_| self != Condition::NodeDown);
         sources.remote = Arc::new(FakeRemotes(peers.collect()));
-        sources.views = Arc::new(TableViews { view: sources.views.view(), condition: self });
+        let views = FakeViews::with_state(sources.views.view(), self.state());
+        sources.views = Arc::new(FakeViews { tombstones: self.tombstones(), ..views });
         sources.bucket = Some(Arc::new(EmptyBucket(self, memory.changes.clone())));
         QueryParts {
             sources,
@@ -242,18 +242,9 @@ impl WallClock for StoppedClock {
     }
 }
 
-struct TableViews {
-    view: ReadView,
-    condition: Condition,
-}
-
-impl Views for TableViews {
-    fn view(&self) -> ReadView {
-        self.view.clone()
-    }
-
-    fn tombstones(&self, _: &[Matcher], _: Effect) -> TenantTombstones {
-        let matchers = match self.condition {
+impl Condition {
+    fn tombstones(self) -> TenantTombstones {
+        let matchers = match self {
             Condition::Deletion => vec![is("early", "1")],
             // It replaces all series of the job by those of its revision.
             Condition::Correction => vec![is("job", "x"), is(REVISION_LABEL, "")],
@@ -263,24 +254,24 @@ impl Views for TableViews {
         [(tenant(), Arc::new(all))].into()
     }
 
-    fn state(&self) -> Option<Arc<ClusterState>> {
+    fn state(self) -> Arc<ClusterState> {
         let mut state = json!(ClusterState::default());
-        if matches!(self.condition, Condition::Deletion | Condition::Correction) {
-            let mut deletion = SeriesDeletion::default();
-            deletion.tenant = tenant().to_string();
+        if matches!(self, Condition::Deletion | Condition::Correction) {
+            let deletion =
+                SeriesDeletion { tenant: tenant().to_string(), ..SeriesDeletion::default() };
             state["series_deletions"] = json!({"tenants": {"a": {"deletions": [deletion]}}});
         }
         let rules = [RetentionRule::new(&[is("job", "x")], Some(7))];
         let [yesterday, today] = [6, 7].map(|days| Cutoffs::at(&rules, NOW_MS + days * DAY_MS));
-        let (finals, shorter) = match self.condition {
+        let (finals, shorter) = match self {
             Condition::FinalCutoff => (vec![today.clone()], None),
             Condition::DailyCutoff => (vec![yesterday], Some(vec![])),
             Condition::PendingCutoff => (vec![], Some(vec![0])),
-            _ => return Some(Arc::new(serde_json::from_value(state).unwrap())),
+            _ => return Arc::new(serde_json::from_value(state).unwrap()),
         };
         let pending = shorter.map(|it| json!({"cutoffs": today, "final_ms": 0, "shorter": it}));
         state["cutoffs"] = json!({"a": {"finals": finals, "pending": pending}});
-        Some(Arc::new(serde_json::from_value(state).unwrap()))
+        Arc::new(serde_json::from_value(state).unwrap())
     }
 }
 
@@ -304,6 +295,30 @@ impl BucketReader for EmptyBucket {
 
     fn changes(&self, selection: &Selection, since: Option<u64>) -> Option<Changed> {
         Some(self.1.since(since, selection))
+    }
+
+    fn list_version(&self) -> (i64, u64) {
+        (0, 0)
+    }
+
+    fn has_lost_list(&self) -> bool {
+        false
+    }
+
+    fn why_no_queries(&self) -> Option<String> {
+        None
+    }
+
+    fn pool(&self, _: &Selection, _: BucketShare) -> Option<Blocking> {
+        None
+    }
+
+    fn times_of(&self, _: &Selection, _: BucketShare) -> Option<TimeRange> {
+        None
+    }
+
+    fn mixed_sources(&self, _: &Selection) -> BTreeSet<Ulid> {
+        BTreeSet::new()
     }
 
     fn completeness(&self, _: &Selection, _: BucketShare) -> Completeness {
