@@ -329,8 +329,6 @@ metrics! {
         "granary_raft_log_recovering",
         "1 if the Raft log was damaged and lacks entries that it had acknowledged"
     );
-    raft_log_recovering_deprecated: Gauge =
-        plain("granary_raft_log_owes_entries", "Deprecated: use granary_raft_log_recovering");
     journal_damaged_frames: Gauge = plain(
         "granary_journal_damaged_frames",
         "Journal frames that were found damaged and whose time is still kept"

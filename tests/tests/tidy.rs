@@ -401,8 +401,6 @@ fn names_are_the_words_of_the_field() {
         let is_name = |c: char| c.is_alphanumeric() || c == '_';
         let names = code.split(|c| !is_name(c));
         let metrics = source.text.split(|c| !is_name(c)).filter(|w| w.starts_with("granary_"));
-        // A released name stays.
-        let metrics = metrics.filter(|name| *name != "granary_raft_log_owes_entries");
         for name in names.chain(metrics) {
             for word in words_of(name) {
                 if let Some((_, better)) = OWN_WORDS.iter().find(|(own, _)| *own == word) {

@@ -326,7 +326,7 @@ fn what_only_thanos_needs_is_taken_and_named() {
     let given = [("role", "receive,store"), ("min-time", "-6w"), ("max-time", "-2w")];
     let named = flags(&given).expect("valid").without_effect();
     assert_eq!(named.len(), 3, "{named:?}");
-    assert!(Config::default().without_effect().is_empty());
+    assert!(Config::default().warnings().is_empty());
 }
 
 #[test]
@@ -340,21 +340,6 @@ fn settings_for_tests_work_and_are_in_no_document() {
     assert_eq!(config.debug, DebugConfig { reload_interval: minutes(1), speed_up: 4, ..default });
     assert!(flags(&[("debug.speed-up", "0")]).is_err());
     assert!(!flags_page().contains("--debug."));
-}
-
-#[test]
-fn the_deprecated_series_limit_bounds_the_head_and_names_its_successor() {
-    for (given, limit) in [
-        (flags(&[("head.series-max", "1048576")]), "1GiB"),
-        (environment(&[("GRANARY_HEAD_SERIES_MAX", "1")]), "16MiB"),
-        (file("head.series-max: 4000000000"), "5GiB"),
-        (flags(&[("head.series-max", "1"), ("head.bytes-max", "2GiB")]), "2GiB"),
-    ] {
-        let config = given.expect("valid");
-        assert_eq!(value::size_text(config.head.bytes_max), limit);
-        assert!(config.warnings()[0].contains(&format!("--head.bytes-max={limit}")));
-    }
-    assert!(Config::default().warnings().is_empty());
 }
 
 #[test]

@@ -8,7 +8,7 @@ use storage::head::{PARTITIONS_MAX, SEGMENT_BYTES_MIN};
 
 use super::Config;
 use super::error::{ConfigError, refuse};
-use super::table::DefaultValue::{Computed, Text, Unset};
+use super::table::DefaultValue::{Computed, Text};
 use super::table::{Kind, Section, Setting, Values};
 use super::value::{duration, duration_text, path, size, size_text, switch, within};
 
@@ -17,11 +17,6 @@ const DAY: Duration = Duration::from_secs(86_400);
 const WINDOW_MIN: Duration = Duration::from_secs(10);
 /// Smallest limit for the memory of a head.
 const HEAD_BYTES_MIN: u64 = 16 << 20;
-/// Largest value of `--head.series-max`.
-const SERIES_MAX: u64 = 4_000_000_000;
-/// Memory that `--head.series-max` grants a series. It is generous, because the flag must not
-/// refuse series below its number.
-const SERIES_BYTES: u64 = 1 << 10;
 
 /// Local storage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -48,8 +43,6 @@ pub struct HeadConfig {
     pub partitions: usize,
     /// Most bytes of memory for series and their newest samples.
     pub bytes_max: u64,
-    /// The deprecated `--head.series-max`, which only lowers the default of `bytes_max`.
-    pub series_max: Option<u64>,
 }
 
 pub(super) const STORAGE: Section = Section {
@@ -109,25 +102,10 @@ pub(super) const STORAGE: Section = Section {
             get: |config| vec![config.head.partitions.to_string()],
         },
         Setting {
-            name: "head.series-max",
-            kind: Kind::Count,
-            default: Unset,
-            example: "2000000",
-            help: "Deprecated: use --head.bytes-max.",
-            more: "Lowers the default of --head.bytes-max to 1KiB per series, but not below 16MiB. \
-                The head counts bytes, so it can hold more series than this.",
-            hidden: true,
-            set: |config, values| {
-                config.head.series_max = Some(values.one(|text| within(text, 1, SERIES_MAX))?);
-                Ok(())
-            },
-            get: |config| config.head.series_max.iter().map(u64::to_string).collect(),
-        },
-        Setting {
             name: "head.bytes-max",
             kind: Kind::Size,
             default: Computed("half of --memory.limit", |config, _| {
-                config.head.bytes_max = default_head_bytes(config);
+                config.head.bytes_max = config.memory_bytes / 2;
                 Ok(())
             }),
             example: "2GiB",
@@ -204,14 +182,6 @@ pub(super) const STORAGE: Section = Section {
         },
     ],
 };
-
-fn default_head_bytes(config: &Config) -> u64 {
-    let half = config.memory_bytes / 2;
-    match config.head.series_max {
-        Some(series) => (series * SERIES_BYTES).max(HEAD_BYTES_MIN).min(half),
-        None => half,
-    }
-}
 
 fn check(config: &Config) -> Result<(), ConfigError> {
     let tsdb = &config.tsdb;

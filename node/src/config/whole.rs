@@ -12,7 +12,7 @@ use super::table::{self, DefaultValue, Kind, SECTIONS, Surroundings, settings};
 use super::{
     BucketConfig, ClusterConfig, CompactConfig, ConfigError, DebugConfig, Effective, HeadConfig,
     Inputs, Layer, LogConfig, MASK, QueryConfig, ReceiveConfig, Roles, RulesConfig, StoreConfig,
-    TsdbConfig, layers, node, receive, rules, value,
+    TsdbConfig, layers, node, receive, rules,
 };
 
 /// All settings of a node.
@@ -187,8 +187,7 @@ impl Config {
         self.result_cache_bytes.unwrap_or(self.memory_bytes / 64)
     }
 
-    /// A sentence for each given setting that is deprecated, changes nothing, or does less than it
-    /// seems to.
+    /// A sentence for each given setting that changes nothing, or does less than it seems to.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.without_effect();
         warnings.extend(node::hidden_labels(self));
@@ -197,13 +196,6 @@ impl Config {
             warnings.push(
                 "--rule-file is set, but --role lacks rule: only other nodes evaluate".to_owned(),
             );
-        }
-        if self.head.series_max.is_some() {
-            warnings.push(format!(
-                "--head.series-max is deprecated: replace it with --head.bytes-max={}, which is \
-                 the limit in effect",
-                value::size_text(self.head.bytes_max)
-            ));
         }
         warnings.extend_from_slice(&self.overridden);
         // No default fits both, because Cortex adds the suffixes.

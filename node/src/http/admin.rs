@@ -290,7 +290,6 @@ impl AdminEdge {
             self.metrics.peer_unreachable.get_or_create(&PeerLabels { peer }).set(1);
         }
         self.metrics.raft_log_recovering.set(i64::from(self.cluster.status().is_log_recovering));
-        self.metrics.raft_log_recovering_deprecated.set(self.metrics.raft_log_recovering.get());
         let view = ClusterView::of(&self.cluster);
         self.metrics.members_live.set(view.live.len() as i64);
         self.metrics.members_drained.set(view.state.drained as i64);

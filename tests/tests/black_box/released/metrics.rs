@@ -5,7 +5,7 @@ use tests::parts::repository;
 use tests::tls::Ca;
 use tests::{Cluster, ClusterPlan, Node, http, query, sources, write};
 
-use super::{LIMIT, assert_none, read};
+use super::{LIMIT, assert_none, is_removed, read};
 
 const HOUR_MS: i64 = 3_600_000;
 
@@ -84,7 +84,8 @@ fn every_released_metric_is_served_and_every_metric_is_documented() {
     let cluster = start_cluster();
     let page = wait_for("all released metrics", LIMIT, || {
         let page = scrape_after_work(&cluster.nodes[0])?;
-        let gone: Vec<&str> = released.lines().filter(|metric| !shows(&page, metric)).collect();
+        let gone =
+            Vec::from_iter(released.lines().filter(|it| !shows(&page, it) && !is_removed(it)));
         if gone.is_empty() { Ok(page) } else { Err(format!("these are gone: {gone:?}")) }
     });
 
