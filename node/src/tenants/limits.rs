@@ -16,7 +16,7 @@ pub struct LabelLimits {
     pub bytes_max: usize,
 }
 
-/// Limits of one tenant.
+/// The limits and other settings for the writes of one tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TenantLimits {
     /// Labels of one series.
@@ -37,13 +37,6 @@ pub struct TenantLimits {
     pub histogram_buckets_max: usize,
     /// `max_exemplars` that are kept.
     pub exemplars_max: u64,
-}
-
-/// All settings for the writes of one tenant. [`TenantLimits`] is a released struct with public
-/// fields, so new settings go here.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct WriteSettings {
-    pub limits: TenantLimits,
     /// `start_timestamps`, which overrides `--receive.start-timestamps`.
     pub start_timestamps: Option<bool>,
     /// `ingestion_tenant_shard_size`: its number of nodes, unless the leader decides.
@@ -66,6 +59,10 @@ impl Default for TenantLimits {
             request_samples_max: usize::MAX,
             histogram_buckets_max: 1024,
             exemplars_max: 100_000,
+            start_timestamps: None,
+            shard_size: None,
+            metric_series_max: None,
+            limits_exploding_metrics: false,
         }
     }
 }

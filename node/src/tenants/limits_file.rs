@@ -14,7 +14,7 @@ use storage::bucket::compaction::{Retention, Retentions};
 
 use super::blocked_queries::{Blocked, QueryPolicy, milliseconds};
 use super::by_tenant::ByTenant;
-use super::limits::{LABEL_LIMITS, LabelLimits, TenantLimits, WriteSettings};
+use super::limits::{LABEL_LIMITS, LabelLimits, TenantLimits};
 use super::otlp_file::on_or_off;
 use super::pair_settings::PairSettings;
 use super::query_limits::{Cores, QueryLimits};
@@ -48,7 +48,7 @@ struct Table {
     /// The file as it was read.
     text: String,
     max_tenants: Option<usize>,
-    writes: ByTenant<WriteSettings>,
+    writes: ByTenant<TenantLimits>,
     relabelings: ByTenant<Arc<Relabeling>>,
     pairs: ByTenant<PairSettings>,
     reads: ByTenant<(QueryLimits, QueryPolicy)>,
@@ -184,23 +184,6 @@ struct RequestEntry {
 }
 
 impl Entry {
-    /// These settings where the entry has any, and the others elsewhere.
-    fn over(&self, others: &WriteSettings) -> WriteSettings {
-        WriteSettings {
-            limits: self.limits_over(&others.limits),
-            start_timestamps: self.start_timestamps.or(others.start_timestamps),
-            shard_size: match self.ingestion_tenant_shard_size {
-                Some(0) => Some(usize::MAX),
-                given => given.or(others.shard_size),
-            },
-            metric_series_max: (self.max_global_series_per_metric.or(others.metric_series_max))
-                .filter(|limit| *limit > 0),
-            limits_exploding_metrics: self
-                .limit_exploding_metrics
-                .unwrap_or(others.limits_exploding_metrics),
-        }
-    }
-
     fn pairs_over(&self, others: &PairSettings) -> PairSettings {
         let [cluster, replica] =
             [&self.ha_cluster_label, &self.ha_replica_label].map(|it| it.as_deref().map(Arc::from));
@@ -211,7 +194,8 @@ impl Entry {
         }
     }
 
-    fn limits_over(&self, others: &TenantLimits) -> TenantLimits {
+    /// These settings where the entry has any, and the others elsewhere.
+    fn over(&self, others: &TenantLimits) -> TenantLimits {
         let labels = &others.labels;
         TenantLimits {
             series_max: match self.head_series_limit {
@@ -234,6 +218,16 @@ impl Entry {
                 others.histogram_buckets_max,
             ),
             exemplars_max: self.max_exemplars.unwrap_or(others.exemplars_max),
+            start_timestamps: self.start_timestamps.or(others.start_timestamps),
+            shard_size: match self.ingestion_tenant_shard_size {
+                Some(0) => Some(usize::MAX),
+                given => given.or(others.shard_size),
+            },
+            metric_series_max: (self.max_global_series_per_metric.or(others.metric_series_max))
+                .filter(|limit| *limit > 0),
+            limits_exploding_metrics: self
+                .limit_exploding_metrics
+                .unwrap_or(others.limits_exploding_metrics),
             labels: LabelLimits {
                 names_max: limit(self.max_label_names_per_series, labels.names_max),
                 name_bytes_max: limit(self.max_label_name_length, labels.name_bytes_max),
@@ -380,11 +374,6 @@ impl Limits {
 
     /// The limits of a tenant.
     pub fn of(&self, tenant: &TenantName) -> TenantLimits {
-        self.of_writes(tenant).limits
-    }
-
-    /// The limits of a tenant, and its other settings for writes.
-    pub(crate) fn of_writes(&self, tenant: &TenantName) -> WriteSettings {
         *self.current.read().writes.of(tenant)
     }
 
@@ -472,7 +461,7 @@ fn parse(text: String) -> Result<Table, String> {
     let default_pairs = default.pairs_over(&PairSettings::default());
     let pairs =
         ByTenant::parse(default_pairs, entries, |_, entry, default| Ok(entry.pairs_over(default)))?;
-    let default = default.over(&WriteSettings::default());
+    let default = default.over(&TenantLimits::default());
     let writes = ByTenant::parse(default, tenants, |_, entry, default| Ok(entry.over(default)))?;
     let default = file.read.default.over(&Default::default());
     let reads =

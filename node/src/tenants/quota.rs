@@ -16,7 +16,7 @@ use storage::head::Head;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::limits::{TenantLimits, WriteSettings};
+use super::limits::TenantLimits;
 use super::limits_file::Limits;
 
 /// Series that a node wants beyond those that it has, at least.
@@ -233,11 +233,6 @@ impl Quota {
     /// The limits of all tenants.
     pub(crate) fn limits(&self) -> &Limits {
         &self.limits
-    }
-
-    /// The limits of a tenant, and its other settings for writes.
-    pub(crate) fn settings_of(&self, tenant: &TenantName) -> WriteSettings {
-        self.limits.of_writes(tenant)
     }
 
     /// This node's share of a limit. While a build leads that shares none, each node may use the

@@ -20,7 +20,7 @@ use super::router::Router;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
 use crate::tenants::fair_budget::{FairBudget, Held};
-use crate::tenants::limits::{TenantLimits, WriteSettings};
+use crate::tenants::limits::TenantLimits;
 use crate::tenants::quota::Quota;
 
 /// Time limit for reading a body and for its turn to be parsed: it holds memory meanwhile.
@@ -164,9 +164,8 @@ impl Ingester {
         is_exempt: bool,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
-        let settings =
-            if is_exempt { WriteSettings::default() } else { self.quota.settings_of(tenant) };
-        let mut built = self.decode(tenant, settings, accepted, deadline, fill).await?;
+        let limits = if is_exempt { TenantLimits::default() } else { self.quota.limits_of(tenant) };
+        let mut built = self.decode(tenant, limits, accepted, deadline, fill).await?;
         built.request.is_exempt = is_exempt;
         self.store(built).await
     }
@@ -175,12 +174,11 @@ impl Ingester {
     async fn decode(
         &self,
         tenant: &TenantName,
-        settings: WriteSettings,
+        limits: TenantLimits,
         accepted: AcceptedTime,
         deadline: Instant,
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<Built, WriteError> {
-        let WriteSettings { limits, start_timestamps, .. } = settings;
         if !self.quota.wait_for_turn(tenant, &limits).await {
             return Err(too_fast(tenant, &limits));
         }
@@ -194,7 +192,7 @@ impl Ingester {
             hasher: &proto::ids::SeriesHasher::new(self.routing.seed(tenant)),
             accepted,
             limits: &limits,
-            adds_zeros: start_timestamps.unwrap_or(self.adds_start_zeros),
+            adds_zeros: limits.start_timestamps.unwrap_or(self.adds_start_zeros),
             is_updated: self.routing.stores_histograms(),
             needs_keys: self.routing.needs_keys(),
             histogram_bytes_max: self.decoded_bytes_max,

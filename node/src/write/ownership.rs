@@ -67,8 +67,8 @@ impl OwnedQuota {
     }
 
     fn limits_series(&self, tenant: &TenantName) -> bool {
-        let settings = self.quota.settings_of(tenant);
-        settings.limits.series_max < u64::MAX || settings.metric_series_max.is_some()
+        let limits = self.quota.limits_of(tenant);
+        limits.series_max < u64::MAX || limits.metric_series_max.is_some()
     }
 
     /// `None` if it does not matter, because the tenant has no limit on series.
@@ -135,10 +135,10 @@ impl storage::head::Quota for OwnedQuota {
 
     /// Series are spread by their hashes, so each node enforces its part of a limit by itself.
     fn metric_limits(&self, tenant: &TenantName) -> MetricLimits {
-        let settings = self.quota.settings_of(tenant);
-        let series_max = Some(settings.limits.series_max)
-            .filter(|limit| settings.limits_exploding_metrics && *limit < u64::MAX);
-        let is_limited = (series_max.is_some() || settings.metric_series_max.is_some())
+        let limits = self.quota.limits_of(tenant);
+        let series_max = Some(limits.series_max)
+            .filter(|limit| limits.limits_exploding_metrics && *limit < u64::MAX);
+        let is_limited = (series_max.is_some() || limits.metric_series_max.is_some())
             && self.state.borrow().limits_metrics();
         let Some(ownership) = is_limited.then(|| self.ownership(tenant)).flatten() else {
             return MetricLimits::NONE;
@@ -150,7 +150,7 @@ impl storage::head::Quota for OwnedQuota {
         }
         // `head_series_limit` counts copies, and the limit of a metric does not.
         MetricLimits::new(
-            settings.metric_series_max.map_or(u64::MAX, |limit| generous_part(limit, own)),
+            limits.metric_series_max.map_or(u64::MAX, |limit| generous_part(limit, own)),
             series_max.map_or(u64::MAX, |limit| (limit as f64 * own / copies).ceil() as u64),
         )
     }

@@ -4,7 +4,7 @@ use super::*;
 
 fn of(table: &Table, tenant: &str) -> TenantLimits {
     let tenant = TenantName::new(tenant).unwrap();
-    table.writes.of(&tenant).limits
+    *table.writes.of(&tenant)
 }
 
 #[test]
@@ -51,7 +51,7 @@ fn a_tenant_may_override_start_timestamps() {
     let tenants = "tenants: {a: {start_timestamps: off}, b: {}}";
     for (default, inherited) in [("{}", None), ("{start_timestamps: yes}", Some(true))] {
         let limits = Limits::fixed(&format!("write: {{default: {default}, {tenants}}}")).unwrap();
-        let found = ["a", "b", "c"].map(|t| limits.of_writes(&TenantName::new(t).unwrap()));
+        let found = ["a", "b", "c"].map(|t| limits.of(&TenantName::new(t).unwrap()));
         assert_eq!(found.map(|of| of.start_timestamps), [Some(false), inherited, inherited]);
     }
 }
