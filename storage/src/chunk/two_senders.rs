@@ -5,7 +5,9 @@
 
 /// Samples of one scrape are less than this apart, unless the target is slow.
 pub const DISTANCE_MS_MAX: i64 = 1_000;
-/// They are this many times closer than those of two scrapes.
+/// A slow target responds within this time, Prometheus' default scrape timeout.
+const SLOW_DISTANCE_MS_MAX: i64 = 10_000;
+/// Samples of one scrape are this many times closer than those of two.
 const CLOSENESS: i64 = 4;
 
 /// Whether sample `at` is much closer to the previous one than scrapes are to each other.
@@ -28,12 +30,18 @@ pub fn is_false_reset(times_ms: &[i64], at: usize, before: f64, value: f64) -> b
         }
 }
 
-/// Whether sample `at` repeats its scrape, and an adjacent scrape is repeated too. One sender can
-/// be irregular once, or resume after a gap.
+/// Whether sample `at` repeats its scrape, and an adjacent scrape is repeated quickly or after the
+/// same time. One sender can be irregular, or resume after a gap.
 fn is_among_repeats(times_ms: &[i64], at: usize) -> bool {
+    let own_ms = distance_ms(times_ms, at);
     let repeats = |at| is_close(times_ms, at, intervals_around(times_ms, at).min());
     let adjacent = [-3, -2, 2, 3].into_iter().filter_map(|by| at.checked_add_signed(by));
-    repeats(at) && adjacent.filter(|at| *at < times_ms.len()).any(repeats)
+    let mut others_ms = adjacent
+        .filter(|at| *at < times_ms.len() && repeats(*at))
+        .map(|at| distance_ms(times_ms, at));
+    own_ms < SLOW_DISTANCE_MS_MAX
+        && repeats(at)
+        && others_ms.any(|ms| ms < DISTANCE_MS_MAX || (ms - own_ms).abs() <= own_ms / 50)
 }
 
 /// The longer of the two distances before that of sample `at`, and of the two after it.

@@ -1,6 +1,8 @@
 //! Thins out counters that two senders write with identical labels. A rate would count false
 //! resets, and would also misjudge the scrape interval.
 
+use std::ops::Range;
+
 use proto::is_stale;
 use query::Columns;
 use storage::chunk::two_senders::{DISTANCE_MS_MAX, is_false_reset, repeats_scrape};
@@ -8,31 +10,33 @@ use storage::chunk::two_senders::{DISTANCE_MS_MAX, is_false_reset, repeats_scrap
 /// This many samples in a row show whether scrapes come twice.
 const CHECKED_SAMPLES: usize = 7;
 
-/// If several senders wrote the counter from `base` on, keeps one sample of each scrape and returns
-/// `true`. Searches for false resets only if `may_fall` is set.
+/// Keeps one sample of each scrape where several senders wrote the counter from `base` on, and says
+/// whether they did. Searches for false resets only if `may_fall` is set.
 pub(super) fn thin_out(columns: &mut Columns, base: usize, may_fall: bool) -> bool {
     let counter = SenderCounter { columns, base };
     let has_false_reset = may_fall && (base + 1..columns.len()).any(|at| counter.falls_back(at));
-    if !has_false_reset && !has_bursts(&columns.timestamps[base..]) {
+    if !has_false_reset && !has_close_samples(&columns.timestamps[base..]) {
+        return false;
+    }
+    let repeats = counter.repeats();
+    if repeats.is_empty() {
         return false;
     }
     let all = columns.split_off(base);
-    let counter = SenderCounter { columns: &all, base: 0 };
-    for at in 0..all.len() {
-        if at == 0 || !counter.is_repeated(at) {
-            columns.append(&all, at..at + 1);
-        }
+    let mut from = 0;
+    for repeat in repeats {
+        columns.append(&all, from..repeat - base);
+        from = repeat - base + 1;
     }
-    columns.len() - base < all.len()
+    columns.append(&all, from..all.len());
+    true
 }
 
-/// Whether the samples come in tight groups at any time, so that no later ones can hide that.
-fn has_bursts(times: &[i64]) -> bool {
+fn has_close_samples(times: &[i64]) -> bool {
     // This form vectorizes, and nearly all series end here.
     let spare =
         times.array_windows().map(|[a, b]| b.wrapping_sub(*a).wrapping_sub(DISTANCE_MS_MAX));
     spare.fold(0, |all, ms| all | ms) < 0
-        && times.windows(CHECKED_SAMPLES.min(times.len())).any(are_bursts)
 }
 
 /// Whether some samples come in tight groups, as when several senders write each scrape.
@@ -59,6 +63,30 @@ struct SenderCounter<'c> {
 }
 
 impl SenderCounter<'_> {
+    /// The samples that repeat a scrape. Only their neighbors decide that, so a point of a graph
+    /// does not depend on distant times.
+    fn repeats(self) -> Vec<usize> {
+        let (first, end) = (self.base, self.columns.len());
+        let width = CHECKED_SAMPLES.min(end - first);
+        let mut repeats = Vec::new();
+        let mut shown_until = first;
+        for at in (first + 1..end).filter(|at| self.is_repeated(*at)) {
+            if at >= shown_until {
+                let starts = (at + 1).saturating_sub(width).max(first)..=at.min(end - width);
+                let found = starts.rev().find(|start| self.shows_senders(*start..start + width));
+                let Some(start) = found else { continue };
+                shown_until = start + width;
+            }
+            repeats.push(at);
+        }
+        repeats
+    }
+
+    fn shows_senders(self, samples: Range<usize>) -> bool {
+        are_bursts(&self.columns.timestamps[samples.clone()])
+            || samples.skip(1).any(|at| self.falls_back(at))
+    }
+
     fn value(self, at: usize) -> f64 {
         self.columns.histograms.get(at).map_or(self.columns.values[at], |histogram| histogram.count)
     }
@@ -110,6 +138,15 @@ mod tests {
             ("0:900 90000:900 91600:899 93200:900 94800:901", None),
             ("0:900 1600:900 3200:900 90000:900 91600:899", None),
             ("0:900 15000:900 30000:900 31600:899 46600:900 61600:900", None),
+            // It has gaps between pairs of scrapes, or pushes at uneven times.
+            ("0:900 15000:901 90000:902 105000:901 180000:903 195000:904", None),
+            ("0:900 3000:899 20000:901 22000:902 40000:903", None),
+            // Two senders for a while say nothing about a push at another time.
+            (
+                "0:1 3:1 9000:2 9002:2 18000:3 18001:3 27000:4 36000:5 45000:6 54000:7 55000:8 \
+                 63000:9 72000:10",
+                Some("1 2 3 4 5 6 7 8 9 10"),
+            ),
         ] {
             for has_histograms in [false, true] {
                 let mut columns = Columns::default();
