@@ -147,6 +147,13 @@ fn a_label_value_leaves_head_journal_caches_and_blocks_of_all_resolutions() {
     let with_secret = before.iter().filter(|block| !files_with_secret(&block.folder).is_empty());
     let resolutions = BTreeSet::from_iter(with_secret.map(Block::resolution_ms));
     assert_eq!(resolutions, RESOLUTIONS_MS.into());
+    // Remote read shows chunks, and local blocks divide the samples differently.
+    for node in &cluster.nodes {
+        wait_for("the local blocks to expire", LIMIT, || match node.status()?["blocks"].take() {
+            blocks if blocks["local"] == 0 => Ok(()),
+            blocks => Err(blocks.to_string()),
+        });
+    }
     let sent_ms = now_ms() - 1_000;
     for email in [SECRET, "kept"] {
         send_login(&cluster.nodes[0], "a", email, sent_ms);
