@@ -10,7 +10,7 @@ use serde_json::Value;
 use tests::clock::{now_ms, pause, wait_for};
 use tests::http::Response;
 use tests::workload::{Workload, read_back};
-use tests::{Cluster, ClusterPlan, Node, bucket, parts, query, tls, write};
+use tests::{Cluster, ClusterPlan, Node, bucket, machine, parts, query, tls, write};
 
 const ZONES: [&str; 3] = ["a", "b", "c"];
 const LIMIT: Duration = Duration::from_secs(90);
@@ -78,6 +78,8 @@ fn wait_placed(node: &Node) -> BTreeMap<String, Vec<String>> {
 }
 
 fn two_nodes_in_different_zones_fail(nodes: usize, tenants: usize) {
+    // All nodes cut and upload a block for each tenant at once.
+    machine::reserve();
     let (mut cluster, _) = start(nodes, 0, &[]);
     let at = cluster.nodes[0].at;
     let tenants: Vec<String> = (0..tenants).map(|number| format!("t{number}")).collect();
@@ -290,6 +292,8 @@ fn a_small_tenant_has_two_blocks_per_window() {
 #[test]
 fn a_rolling_update_refuses_no_write_and_then_places_the_tenants() {
     let Some(before) = parts::released_granary() else { return };
+    // Six nodes of a debug build use up two cores.
+    machine::reserve();
     let (mut cluster, _) = make(6, 0, &[]);
     for node in &mut cluster.nodes {
         node.program = Some(before.clone());
