@@ -26,6 +26,8 @@ pub(crate) const DEFAULT_REPLICA_LABELS: [&str; 3] =
 /// The query edge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueryConfig {
+    /// Memory for the results of range queries.
+    pub cache_bytes_max: u64,
     /// Deadline of a query.
     pub timeout: Duration,
     /// Most samples that one query may hold in memory.
@@ -101,14 +103,17 @@ pub(super) const QUERY: Section = Section {
         Setting {
             name: "query.cache-bytes-max",
             kind: Kind::Size,
-            default: Computed("a 64th of --memory.limit", |_, _| Ok(())),
+            default: Computed("a 64th of --memory.limit", |config, _| {
+                config.query.cache_bytes_max = config.memory_bytes / 64;
+                Ok(())
+            }),
             example: "512MiB",
             help: "Memory for the cached results of range queries; 0 turns the cache off.",
             more: "One result may use at most an eighth of it. The parameter nocache=1 bypasses \
                    the cache for one query.",
             hidden: false,
-            set: |config, values| values.put(config.result_cache_bytes.insert(0), size_or_zero),
-            get: |config| vec![size_text(config.result_cache_bytes())],
+            set: |config, values| values.put(&mut config.query.cache_bytes_max, size_or_zero),
+            get: |config| vec![size_text(config.query.cache_bytes_max)],
         },
         Setting {
             name: "query.max-concurrent",

@@ -87,8 +87,6 @@ pub struct Config {
     pub(crate) relabel_file: PathBuf,
     /// The label that names the tenant of a series; empty for none.
     pub(crate) split_tenant_label: String,
-    /// `--query.cache-bytes-max`, if it is given.
-    pub(super) result_cache_bytes: Option<u64>,
     /// Queries that take at least this long are logged.
     pub(crate) slow_query: Option<Duration>,
     /// Whether series may be deleted although nobody has to log in.
@@ -149,7 +147,6 @@ impl Config {
             relabel_config: String::new(),
             relabel_file: PathBuf::new(),
             split_tenant_label: String::new(),
-            result_cache_bytes: None,
             slow_query: None,
             has_admin_api: false,
             endpoints: Vec::new(),
@@ -180,11 +177,6 @@ impl Config {
             }
         }
         written
-    }
-
-    /// Memory for the results of range queries.
-    pub(crate) fn result_cache_bytes(&self) -> u64 {
-        self.result_cache_bytes.unwrap_or(self.memory_bytes / 64)
     }
 
     /// A sentence for each given setting that changes nothing, or does less than it seems to.

@@ -108,7 +108,7 @@ impl Start {
     pub(super) fn querier(&self, edges: &Edges, admission: Admission) -> Querier {
         let mut querier = Querier::new(self.query_parts(edges, admission));
         querier.endpoints = Some(edges.endpoints.clone());
-        querier.cache = ResultCache::new(self.config.result_cache_bytes(), self.metrics.clone());
+        querier.cache = ResultCache::new(self.config.query.cache_bytes_max, self.metrics.clone());
         querier.omits_tenant_label = self.config.omits_tenant_label;
         if self.config.distributes_queries {
             let tables = Tables::default();
