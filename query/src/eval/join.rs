@@ -238,11 +238,8 @@ impl Run<'_> {
         let mut values = vec![ABSENT; out.matched.len()];
         let mut histograms = HistogramColumn::default();
         let mut notes = NoteSet::default();
-        let mut filtered = (!join.operation.renames() && !join.include.is_empty()).then(|| {
-            let labels = self.joined_labels(join, many.labels, one.labels).to_vec();
-            out.filtered.entry(labels).or_insert_with(|| vec![false; values.len()])
-        });
-        for (step, matched) in out.matched.iter_mut().enumerate() {
+        let mut taken = vec![false; values.len()];
+        for (step, is_taken) in taken.iter_mut().enumerate() {
             let (m, o) = values_at(step);
             if !is_present(m) || !is_present(o) {
                 continue;
@@ -258,10 +255,15 @@ impl Run<'_> {
                 let Ok(value) = value.map_err(|note| notes.add(note)) else { continue };
                 put(value, step, &mut values, &mut histograms);
             }
-            if std::mem::replace(matched, true) && is_one_to_one {
-                return Err(QueryError::execution(MANY_TO_ONE));
-            }
-            if filtered.as_mut().is_some_and(|steps| std::mem::replace(&mut steps[step], true)) {
+            *is_taken = true;
+        }
+        if add_steps(&mut out.matched, &taken) && is_one_to_one {
+            return Err(QueryError::execution(MANY_TO_ONE));
+        }
+        if !join.operation.renames() && !join.include.is_empty() {
+            let labels = self.joined_labels(join, many.labels, one.labels).to_vec();
+            let steps = out.filtered.entry(labels).or_insert_with(|| vec![false; taken.len()]);
+            if add_steps(steps, &taken) {
                 return Err(QueryError::execution(NOT_UNIQUE));
             }
         }
@@ -310,6 +312,17 @@ fn steps_present(matrix: &Matrix, members: &[usize]) -> Vec<bool> {
         }
     }
     present
+}
+
+/// Adds steps to a set, and says whether it had one of them.
+fn add_steps(set: &mut [bool], steps: &[bool]) -> bool {
+    // Without an early exit, the loop is vectorized.
+    let mut had_one = false;
+    for (has, step) in set.iter_mut().zip(steps) {
+        had_one |= *has & step;
+        *has |= step;
+    }
+    had_one
 }
 
 /// The value `fill` at each step that is not taken.
