@@ -5,8 +5,8 @@
 
 /// Samples of one scrape are less than this apart, unless the target is slow.
 pub const DISTANCE_MS_MAX: i64 = 1_000;
-/// A slow target responds within this time, Prometheus' default scrape timeout.
-const SLOW_DISTANCE_MS_MAX: i64 = 10_000;
+/// The same for a slow target. It is below the usual scrape intervals, even with jitter.
+const SLOW_DISTANCE_MS_MAX: i64 = 4_000;
 /// Samples of one scrape are this many times closer than those of two.
 const CLOSENESS: i64 = 4;
 

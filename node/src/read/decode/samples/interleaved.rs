@@ -1,8 +1,6 @@
 //! Thins out counters that two senders write with identical labels. A rate would count false
 //! resets, and would also misjudge the scrape interval.
 
-use std::ops::Range;
-
 use proto::is_stale;
 use query::Columns;
 use storage::chunk::two_senders::{DISTANCE_MS_MAX, is_false_reset, repeats_scrape};
@@ -63,28 +61,21 @@ struct SenderCounter<'c> {
 }
 
 impl SenderCounter<'_> {
-    /// The samples that repeat a scrape. Only their neighbors decide that, so a point of a graph
-    /// does not depend on distant times.
+    /// The samples that repeat a scrape. Each unbroken run of them needs its own sign of a second
+    /// sender, so that an irregular push is not lost because of one at another time.
     fn repeats(self) -> Vec<usize> {
-        let (first, end) = (self.base, self.columns.len());
-        let width = CHECKED_SAMPLES.min(end - first);
-        let mut repeats = Vec::new();
-        let mut shown_until = first;
-        for at in (first + 1..end).filter(|at| self.is_repeated(*at)) {
-            if at >= shown_until {
-                let starts = (at + 1).saturating_sub(width).max(first)..=at.min(end - width);
-                let found = starts.rev().find(|start| self.shows_senders(*start..start + width));
-                let Some(start) = found else { continue };
-                shown_until = start + width;
-            }
-            repeats.push(at);
-        }
-        repeats
+        let all = self.base + 1..self.columns.len();
+        let close = Vec::from_iter(all.filter(|at| self.is_repeated(*at)));
+        let runs = close.chunk_by(|a, b| b - a < CHECKED_SAMPLES);
+        runs.filter(|run| self.shows_senders(run)).flatten().copied().collect()
     }
 
-    fn shows_senders(self, samples: Range<usize>) -> bool {
-        are_bursts(&self.columns.timestamps[samples.clone()])
-            || samples.skip(1).any(|at| self.falls_back(at))
+    fn shows_senders(self, run: &[usize]) -> bool {
+        let width = CHECKED_SAMPLES.min(self.columns.len() - self.base);
+        let start = (run[0] + 1).saturating_sub(width).max(self.base);
+        let end = (run[run.len() - 1] + width).min(self.columns.len());
+        self.columns.timestamps[start..end].windows(width).any(are_bursts)
+            || run.iter().any(|at| self.falls_back(*at))
     }
 
     fn value(self, at: usize) -> f64 {
@@ -134,7 +125,7 @@ mod tests {
             ("0:900 9999:0 10000:3 20000:9", None),
             ("0:900 10000:910 10050:910 10900:2 20900:9", None),
             ("0:1 100:2 200:3 60000:2 60100:3 60200:4", None),
-            // A gauge of one sender falls slightly: behind a gap, at the end, and between gaps.
+            // A gauge of one sender falls slightly: behind a gap, at the end, and in an extra push.
             ("0:900 90000:900 91600:899 93200:900 94800:901", None),
             ("0:900 1600:900 3200:900 90000:900 91600:899", None),
             ("0:900 15000:900 30000:900 31600:899 46600:900 61600:900", None),
@@ -143,9 +134,15 @@ mod tests {
             ("0:900 3000:899 20000:901 22000:902 40000:903", None),
             // Two senders for a while say nothing about a push at another time.
             (
-                "0:1 3:1 9000:2 9002:2 18000:3 18001:3 27000:4 36000:5 45000:6 54000:7 55000:8 \
-                 63000:9 72000:10",
-                Some("1 2 3 4 5 6 7 8 9 10"),
+                "0:1 3:1 9000:2 9002:2 18000:3 18001:3 27000:4 36000:5 45000:6 54000:7 63000:8 \
+                 72000:9 73000:10 81000:11",
+                Some("1 2 3 4 5 6 7 8 9 10 11"),
+            ),
+            // One of two senders is late twice.
+            (
+                "0:1 3:1 9000:2 9002:2 18000:3 18001:3 27000:4 28200:4 36000:5 36002:5 45000:6 \
+                 46300:6 54000:7 54001:7",
+                Some("1 2 3 4 5 6 7"),
             ),
         ] {
             for has_histograms in [false, true] {
