@@ -35,7 +35,7 @@ pub fn is_false_reset(times_ms: &[i64], at: usize, before: f64, value: f64) -> b
 fn is_among_repeats(times_ms: &[i64], at: usize) -> bool {
     let own_ms = distance_ms(times_ms, at);
     let repeats = |at| is_close(times_ms, at, intervals_around(times_ms, at).min());
-    let adjacent = [-3, -2, 2, 3].into_iter().filter_map(|by| at.checked_add_signed(by));
+    let adjacent = [-2, 2].into_iter().filter_map(|by| at.checked_add_signed(by));
     let mut others_ms = adjacent
         .filter(|at| *at < times_ms.len() && repeats(*at))
         .map(|at| distance_ms(times_ms, at));
