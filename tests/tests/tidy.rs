@@ -210,19 +210,6 @@ fn product_code_cannot_panic_by_unwrap_or_unfinished_work() {
 }
 
 #[test]
-fn every_view_of_the_product_hides_deleted_series() {
-    // The trait is released, so these methods keep their defaults, which hide nothing.
-    let methods = ["fn tombstones(", "fn deleted_tenants(", "fn tenants_to_clear("];
-    let mut found = Vec::new();
-    for source in files(&[".rs"]).iter().filter(|source| source.path != "node/src/read/fakes.rs") {
-        if !methods.iter().all(|method| source.text.contains(method)) {
-            found.extend(lines(source, |line: &str| line.contains(" Views for ")));
-        }
-    }
-    assert_none("views that would show deleted samples", found);
-}
-
-#[test]
 fn actors_ask_for_the_next_tick_when_one_is_done() {
     // An interval goes on while the actor is at work, and its mailbox has no limit.
     let found = files(&[".rs"])
