@@ -1,6 +1,7 @@
 //! Compiles `proto/*.proto` without a system protoc.
 
-const FILES: [&str; 6] = ["node", "raft", "thanos", "thanos_info", "remote_read", "exposition"];
+const FILES: [&str; 7] =
+    ["node", "peer", "raft", "thanos", "thanos_info", "remote_read", "exposition"];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("cargo:rerun-if-changed=proto");

@@ -5,9 +5,6 @@ use std::collections::BTreeSet;
 
 use proto::NodeId;
 
-/// From this version of the cluster state on, all nodes probe their links.
-pub(crate) const PROBING_VERSION: u32 = 10;
-
 /// The probes that have succeeded since this process began.
 #[derive(Debug, Default)]
 pub(crate) struct Arrival {

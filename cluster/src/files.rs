@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use proto::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A short hash for each kind of file. A node of an earlier build has none.
+/// A short hash for each kind of file.
 pub type FileHashes = BTreeMap<String, String>;
 
 /// The files of all members, as the leader's last heartbeat reported them.

@@ -378,9 +378,8 @@ impl Cluster {
         self.apply_parts(restore, Part::all(backup, self.since(lost_from_ms)?)).await
     }
 
-    /// The same for the backup of the cluster `source`. Once all nodes
-    /// [can](ClusterState::records_custody), it also makes them check the bucket against the last
-    /// list of that cluster, and restarts the delete delay of `delay_ms`.
+    /// The same for the backup of the cluster `source`. It also makes the nodes check the
+    /// bucket against the last list of that cluster, and restarts the delete delay of `delay_ms`.
     ///
     /// # Errors
     /// As [`Cluster::restore`].
@@ -392,9 +391,6 @@ impl Cluster {
         lost_from_ms: i64,
         delay_ms: i64,
     ) -> Result<Answer> {
-        if !self.state().records_custody() {
-            return self.restore(restore, backup, lost_from_ms).await;
-        }
         let parts = Part::all_of(source, backup, self.since(lost_from_ms)?, delay_ms);
         self.apply_parts(restore, parts).await
     }
@@ -428,7 +424,7 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::propose`].
     pub async fn catch_up(&self) -> Result<()> {
-        // Every release since 0.4 refuses this entry, so it changes nothing.
+        // The state refuses this entry, so it changes nothing.
         self.next_generation(u64::MAX).await.map(drop)
     }
 

@@ -12,12 +12,14 @@ use std::time::Duration;
 use journal::planted;
 use parking_lot::Mutex;
 use proto::NodeId;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::files::FileHashes;
 use crate::health::Faults;
 use crate::options::WallClock;
 use crate::pairs::PairReport;
+use crate::state::ClusterState;
 use crate::wire::{Grant, Heartbeat, HeartbeatReply, KnownTime, Reached};
 use shares::Shares;
 
@@ -38,6 +40,7 @@ const ANSWERS_MAX: usize = 16;
 pub struct Lease {
     state: Arc<Mutex<LeaseState>>,
     clock: Arc<dyn WallClock>,
+    agreed: watch::Receiver<Arc<ClusterState>>,
 }
 
 /// The lease of a node as plain state.
@@ -71,7 +74,11 @@ struct ClusterTime {
 
 impl Lease {
     /// No lease yet; each will last for `length`.
-    pub fn new(length: Duration, clock: Arc<dyn WallClock>) -> Lease {
+    pub(crate) fn new(
+        length: Duration,
+        clock: Arc<dyn WallClock>,
+        agreed: watch::Receiver<Arc<ClusterState>>,
+    ) -> Lease {
         let state = LeaseState {
             length,
             term: 0,
@@ -84,11 +91,17 @@ impl Lease {
             clock_offset_ms: 0,
             shares: None,
         };
-        Lease { state: Arc::new(Mutex::new(state)), clock }
+        Lease { state: Arc::new(Mutex::new(state)), clock, agreed }
     }
 
     /// Whether the node may ack, accept writes of peers and call answers complete.
     pub fn valid(&self) -> bool {
+        self.is_granted() && self.agreed.borrow().is_supported()
+    }
+
+    /// Whether a leader with a quorum hears this node. That suffices to run the Raft group, and so
+    /// to raise the version of the state.
+    pub fn is_granted(&self) -> bool {
         let mut state = self.state.lock();
         let now = Instant::now();
         if state.runs_behind(now, self.clock.now_ms()) {
@@ -133,7 +146,7 @@ impl Lease {
     }
 
     /// What this node may use of the limits of the cluster while it has a lease. `None` before the
-    /// first lease, and while a build leads that shares no limits.
+    /// first lease.
     pub fn shares(&self) -> Option<Arc<Shares>> {
         self.state.lock().shares.clone()
     }
@@ -142,7 +155,7 @@ impl Lease {
     /// other nodes may have got it since. The node gives it up for good, as a late heartbeat can
     /// renew a lease without bringing shares.
     pub(crate) fn held(&self) -> Shares {
-        let is_valid = self.valid();
+        let is_valid = self.is_granted();
         let mut state = self.state.lock();
         if !is_valid && state.shares.is_some() {
             state.shares = Some(Arc::default());

@@ -130,7 +130,7 @@ impl Membership {
         let raft = RaftNode::open(identity.node_id(), &dir, &options, raft_deps).await?;
         check_agreement(&identity, &raft)?;
         peers.learn_members(&raft.state());
-        let lease = Lease::new(options.timings.lease, deps.clock.clone());
+        let lease = Lease::new(options.timings.lease, deps.clock.clone(), raft.watch());
         Ok(Membership {
             seed_check: Mutex::new(SeedCheck::new(&options.seeds, options.bootstrap_expect)),
             options,
@@ -445,9 +445,12 @@ impl Membership {
             sees: self.notes.lock().sees.clone(),
             candidacy: candidacy.filter(|_| cluster.is_none()),
             promised,
-            is_member: self.lease.valid().then(|| self.raft.state().members.contains_key(&caller)),
-            version: Some(crate::state::VERSION),
-            applied: Some(*self.raft.watch_index().borrow()),
+            is_member: self
+                .lease
+                .is_granted()
+                .then(|| self.raft.state().members.contains_key(&caller)),
+            version: state::VERSION,
+            applied: *self.raft.watch_index().borrow(),
             incarnations: match cluster {
                 Some(_) => self.identity.incarnations(),
                 None => BTreeMap::new(),

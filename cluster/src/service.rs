@@ -169,7 +169,7 @@ impl RaftService {
             Status::failed_precondition(text)
         })?;
         // It would exit at its first entry, and stay a member that queries miss.
-        if !answer.applies(self.raft().state().version) {
+        if answer.version < self.raft().state().version.max(crate::state::VERSION_MIN) {
             let text = "the other nodes run a later build of granary: update this one";
             return Ok(Some(Answer::Refused(text.to_owned())));
         }

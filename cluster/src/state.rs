@@ -20,6 +20,7 @@ mod expiry;
 mod flags;
 mod glob;
 mod hashring;
+mod legacy;
 mod member;
 mod moves;
 mod pairs;
@@ -81,6 +82,9 @@ pub const NAME_BYTES_MAX: usize = 253;
 pub const REPLICATION_FACTOR_MAX: u32 = 9;
 /// The [version](ClusterState::version) that this build can apply.
 pub const VERSION: u32 = 12;
+/// The oldest version at which nodes serve: that of the last release. Older states are only
+/// replayed, and then raised.
+pub const VERSION_MIN: u32 = 11;
 
 /// A number that must not appear in a log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -117,18 +121,7 @@ pub struct ClusterState {
     #[serde(default, skip_serializing_if = "FileRoutes::is_empty")]
     pub file_routes: FileRoutes,
     /// Which commands and member states are in use. The leader raises it once every node can apply
-    /// them, so that nodes can be updated one after the other. From version 1 on, members go
-    /// through the states of `steps`; from version 2 on, damage heals and copies can change; from
-    /// version 3 on, blocks of others can be adopted; from version 4 on, they share lists of the
-    /// bucket; from version 5 on, they share settings, record changes of routes, take routes
-    /// from a file and delete tenants; from version 6 on, they store histograms and exemplars,
-    /// and keep rules; from version 7 on, they keep a backup in the bucket; from version 8 on,
-    /// zones are failure domains, tenants are placed on a few nodes, and series can be deleted;
-    /// from version 9 on, nodes write to each other through the service `PeerWrites`; from
-    /// version 10 on, they record runs and takeovers of the bucket; from version 11 on, they send
-    /// each other short ids, elect the servers of HA pairs, and keep series by selector; from
-    /// version 12 on, they record the copies and the endpoints that their flags ask for, and elect
-    /// no more servers.
+    /// them, so that nodes can be updated one after the other. `legacy.rs` lists the versions.
     #[serde(default)]
     pub version: u32,
     /// How blocks of others are read; `None` leaves out those that name no tenant.
@@ -182,16 +175,13 @@ pub struct ClusterState {
     /// See [`ClusterState::placement`].
     #[serde(default, skip_serializing_if = "Placements::is_empty")]
     pub(crate) placements: Placements,
-    /// Members that were removed after a drain, from version 5 on.
+    /// Members that were removed after a drain.
     #[serde(default)]
     pub drained: u64,
     /// The highest epoch of a removed ring. A new ring of its name goes on from there, so that
     /// nobody takes an old table for the new one.
     #[serde(default)]
     removed_epoch: u64,
-    /// Always empty. Nodes of earlier builds cannot read a state without it.
-    #[serde(default)]
-    globs: BTreeMap<String, String>,
 }
 
 impl ClusterState {
@@ -326,54 +316,15 @@ impl ClusterState {
         self.members.get(&id).is_some_and(|m| m.state == MemberState::Lost)
     }
 
-    /// Whether all nodes can make good what damage took.
-    pub fn heals_damage(&self) -> bool {
-        self.version >= 2
+    /// Whether the version is at least [`VERSION_MIN`]. Until then no lease is valid, so no other
+    /// code needs to know what older versions lack.
+    pub fn is_supported(&self) -> bool {
+        self.version >= VERSION_MIN
     }
 
-    /// Whether all nodes can read lists of the bucket that one of them made.
-    pub fn shares_lists(&self) -> bool {
-        self.version >= 4
-    }
-
-    /// Whether all nodes can read records with native histograms, and those of exemplars.
-    pub fn stores_histograms(&self) -> bool {
-        self.version >= 6
-    }
-
-    /// Whether all nodes accept several selects in one call.
-    pub fn joins_selects(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether series are routed by their keys, and all nodes evaluate parts of queries.
-    pub fn distributes_queries(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether all nodes understand that another one has refused a series because of its metric.
-    pub fn limits_metrics(&self) -> bool {
-        self.version >= 8
-    }
-
-    /// Whether all nodes have the service `PeerWrites`.
-    pub fn serves_peer_writes(&self) -> bool {
-        self.version >= 9
-    }
-
-    /// Whether all nodes accept samples with short ids from other nodes.
-    pub fn accepts_short_ids(&self) -> bool {
-        self.version >= 11
-    }
-
-    /// Whether no node can go back to a release that lacks short frames in its journal.
-    pub fn writes_short_frames(&self) -> bool {
-        self.version >= 6
-    }
-
-    /// Whether no node can go back to a release that cannot read the chunk files of its head.
-    pub fn writes_chunk_files(&self) -> bool {
-        self.version >= 10
+    /// The cluster's ID, once it has formed and agreed on its version.
+    pub fn formed_id(&self) -> Option<ClusterId> {
+        self.cluster_id.filter(|_| self.is_supported())
     }
 
     /// Whether as many nodes have registered as founded the cluster, so that rings may have tables.

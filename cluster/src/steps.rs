@@ -71,9 +71,9 @@ impl Known<'_> {
     /// this build's: a cluster that is founded by two releases must not stay without a version.
     ///
     /// A member that is down for long does not count, because it will be updated before it comes
-    /// back. A new cluster waits only `founding_wait` for it.
+    /// back. While no node serves, the cluster waits only `founding_wait` for it.
     pub fn next_version(&self, founding_wait: Duration) -> Option<Command> {
-        let away_after = if self.state.version == 0 { founding_wait } else { self.replace_after };
+        let away_after = if self.state.is_supported() { self.replace_after } else { founding_wait };
         let is_away = |id: NodeId| {
             self.silence.of(id).is_some_and(|silent| self.state.is_lost(id) || silent >= away_after)
         };

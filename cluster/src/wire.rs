@@ -119,7 +119,7 @@ pub struct Grant {
     pub cluster_time_ms: i64,
     /// The live nodes.
     pub live: BTreeSet<NodeId>,
-    /// What the receiver may use of the limits of the cluster. Missing from older builds.
+    /// What the receiver may use of the limits of the cluster.
     #[serde(default)]
     pub shares: Option<Shares>,
 }
@@ -136,7 +136,7 @@ pub struct HeartbeatReply {
     /// What the node has done so far.
     #[serde(default)]
     pub reached: Reached,
-    /// Its shares of limits. Missing if it uses none, and from older builds.
+    /// Its shares of limits. Missing if it uses none.
     #[serde(default)]
     pub claims: Option<Claims>,
     /// The files that it runs with.
@@ -145,10 +145,10 @@ pub struct HeartbeatReply {
     /// Whether the node has not heard of the leader yet, and so ignored the heartbeat.
     #[serde(default)]
     pub is_unaware: bool,
-    /// What it holds. Missing while it starts, and from older builds.
+    /// What it holds. Missing while it starts.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub load: Option<Arc<Load>>,
-    /// What is wrong with it. Missing from releases up to 0.4.
+    /// What is wrong with it.
     #[serde(default, skip_serializing_if = "Faults::is_empty")]
     pub faults: Faults,
     /// Its part in those elections.
@@ -156,7 +156,7 @@ pub struct HeartbeatReply {
     pub pairs: PairReport,
 }
 
-/// What a node has done so far. All zero in answers of builds before version 1.
+/// What a node has done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reached {
     /// The [version](crate::state::VERSION) of the agreed state that it can apply.
@@ -209,9 +209,8 @@ pub enum Discover {
     },
     /// Asks a node for its promise to be a founder.
     Promise(Promise),
-    /// Checks the link to a member, which sends the padding back. Releases up to 0.4 call it
-    /// unreadable, which also shows that the link works. It has padding only on the connection for
-    /// samples and queries.
+    /// Checks the link to a member, which sends the padding back. It has padding only on the
+    /// connection for samples and queries.
     Probe(String),
 }
 
@@ -232,42 +231,23 @@ pub struct Discovered {
     pub candidacy: Option<ClusterId>,
     /// Whether it holds the promise that was asked for.
     pub promised: bool,
-    /// Whether the caller is a member. `None` from a node without a lease, or of an earlier build.
+    /// Whether the caller is a member. `None` from a node without a lease.
     #[serde(default)]
     pub is_member: Option<bool>,
-    /// The [version](crate::state::VERSION) of the agreed state that it can apply. `None` from
-    /// releases up to 0.4.
+    /// The [version](crate::state::VERSION) of the agreed state that it can apply.
     #[serde(default)]
-    pub version: Option<u32>,
-    /// The last entry that it has applied. `None` from releases up to 0.4.
+    pub version: u32,
+    /// The last entry that it has applied.
     #[serde(default)]
-    pub applied: Option<u64>,
+    pub applied: u64,
     /// The highest incarnations that it knows of the other members.
     #[serde(rename = "lives", default)]
     pub incarnations: BTreeMap<NodeId, Incarnation>,
 }
 
-impl Discovered {
-    /// Whether the node can apply an agreed state of this version.
-    pub fn applies(&self, version: u32) -> bool {
-        const OF_RELEASE_0_4: u32 = 8;
-        self.version.unwrap_or(OF_RELEASE_0_4) >= version
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_node_that_names_no_version_applies_that_of_its_release() {
-        let released = r#"{"me": {"id": 1, "address": "a:1", "life": 1}, "cluster": null,
-            "members": [], "sees": [], "candidacy": null, "promised": false}"#;
-        let old: Discovered = serde_json::from_str(released).unwrap();
-        assert!(old.applies(8) && !old.applies(9));
-        let new = Discovered { version: Some(9), ..old };
-        assert!(new.applies(9) && !new.applies(10));
-    }
 
     #[test]
     fn payloads_are_checked() {

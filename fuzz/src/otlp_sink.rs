@@ -82,4 +82,41 @@ impl Sink for Checker {
     fn reject(&mut self, _: &'static str, why: &dyn Fn() -> String) {
         assert!(!why().is_empty());
     }
+
+
+    fn label_limits(&self) -> otlp::LabelLimits {
+        otlp::LabelLimits::default()
+    }
+
+
+    fn is_foreign(&mut self, _series: &[u8]) -> bool {
+        false
+    }
+
+
+    fn relabeled_id(&mut self, _series: &[u8]) -> Option<proto::SeriesId> {
+        None
+    }
+
+
+    fn has_kept_last(&self) -> bool {
+        true
+    }
+
+
+    fn note_resource(&mut self, _series: &[u8], _start_ns: u64, _resource: otlp::ResourceAttributes<'_>) {
+    }
+
+
+    fn total_with_earlier(
+        &mut self,
+        _series: &[u8],
+        _time_ms: i64,
+        _parts: &mut dyn Iterator<Item = (u64, f64)>,
+    ) -> Option<f64> {
+        None
+    }
+
+
+    fn warn(&mut self, _what: &dyn Fn() -> String) {}
 }

@@ -100,9 +100,7 @@ pub trait Files: Send + Sync + Debug {
     /// Kind and size of a path; `NotFound` if there is none.
     fn metadata(&self, path: &Path) -> io::Result<Entry>;
     /// Free bytes of the file system of `path`, if known.
-    fn free_bytes(&self, _path: &Path) -> Option<u64> {
-        None
-    }
+    fn free_bytes(&self, path: &Path) -> Option<u64>;
 
     /// Whether the path exists.
     fn exists(&self, path: &Path) -> io::Result<bool> {

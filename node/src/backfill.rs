@@ -321,10 +321,9 @@ impl<'r> Run<'r> {
 
 fn error_of(status: u16, body: &[u8]) -> String {
     let body: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
-    match (body["error"].as_str(), status) {
-        (_, 404) => "the node cannot backfill: it needs release 0.5 or later".to_owned(),
-        (Some(error), _) => error.to_owned(),
-        (None, _) => format!("the node responds with status {status}"),
+    match body["error"].as_str() {
+        Some(error) => error.to_owned(),
+        None => format!("the node responds with status {status}"),
     }
 }
 

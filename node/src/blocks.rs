@@ -86,7 +86,7 @@ pub struct Blocks {
     compactor: Option<Arc<Compactor>>,
     staging: Arc<Staging>,
     disk_merges: Option<DiskMerges>,
-    packing: OnceLock<Packing>,
+    packing: Packing,
     /// The result and the tenant of the merge that is running on the disk.
     merging: Running<(Ulid, Option<TenantName>)>,
     pub(crate) resources: Resources,
@@ -167,7 +167,7 @@ impl Blocks {
             compactor,
             staging,
             disk_merges: DiskMerges::of(config),
-            packing: OnceLock::new(),
+            packing: config.packing,
             merging: Running::default(),
             resources: Resources::new(config, env),
             reads: OnceLock::new(),

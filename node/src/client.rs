@@ -5,6 +5,7 @@ pub mod encode;
 pub(crate) mod kubernetes;
 pub(crate) mod login;
 pub(crate) mod oauth2;
+pub mod peers;
 pub mod query;
 pub mod remote_write;
 pub(crate) mod tls;

@@ -1,5 +1,6 @@
-//! Codes for the facts that have to travel inside a text, because a released type or the StoreAPI
-//! has no field for them. This is the only place that reads our own messages. See ADR 0054.
+//! Codes for the facts that reach other processes inside a text, because the StoreAPI and the
+//! messages that 0.7.0 reads have no field for them. Only code that receives such a text looks for
+//! its code. See ADR 0054.
 
 use std::fmt::Display;
 
@@ -12,28 +13,16 @@ pub(crate) enum Code {
     OnlyDownsampled,
     /// A deletion does not reach an endpoint.
     NotDeleted,
-    /// A part of a query has series that may belong together with those of another part.
-    SeriesMayMerge,
-    TenantDeleted,
     MaxTenants,
-    SizeBytesLimit,
-    SeriesLimit,
-    SamplesLimit,
 }
 
 impl Code {
-    /// Other nodes and the labels of metrics rely on these names.
-    pub(crate) fn name(self) -> &'static str {
+    fn name(self) -> &'static str {
         match self {
             Code::DamagedData => "damaged_data",
             Code::OnlyDownsampled => "only_downsampled",
             Code::NotDeleted => "not_deleted",
-            Code::SeriesMayMerge => "series_may_merge",
-            Code::TenantDeleted => "tenant_deleted",
             Code::MaxTenants => "max_tenants",
-            Code::SizeBytesLimit => "size_bytes_limit",
-            Code::SeriesLimit => "series_limit",
-            Code::SamplesLimit => "samples_limit",
         }
     }
 
@@ -44,21 +33,7 @@ impl Code {
     /// Only the end counts, because the rest may quote a user's input.
     pub(crate) fn is_in(self, text: &str) -> bool {
         let rest = text.strip_suffix(')').and_then(|rest| rest.strip_suffix(self.name()));
-        rest.is_some_and(|rest| rest.ends_with(" (")) || self.is_in_old(text)
-    }
-
-    /// Version 0.5 sends these without a code.
-    fn is_in_old(self, text: &str) -> bool {
-        match self {
-            Code::DamagedData => {
-                text.ends_with(" frames of its journal are damaged")
-                    || text == "a file in its directory head/chunks is damaged"
-                    || text.starts_with("its block ") && text.contains(" is damaged: ")
-            }
-            Code::OnlyDownsampled => text.contains("raw samples may be gone for some of the time"),
-            Code::NotDeleted => text.ends_with("They are not deleted, and queries still show them"),
-            _ => false,
-        }
+        rest.is_some_and(|rest| rest.ends_with(" ("))
     }
 }
 
@@ -84,23 +59,7 @@ mod tests {
     use super::*;
 
     const SOME: [Code; 4] =
-        [Code::DamagedData, Code::MaxTenants, Code::SeriesLimit, Code::TenantDeleted];
-
-    #[test]
-    fn the_messages_of_older_nodes_have_their_codes() {
-        for (code, text, expected) in [
-            (Code::DamagedData, "2 frames of its journal are damaged", true),
-            (Code::DamagedData, "a file in its directory head/chunks is damaged", true),
-            (Code::DamagedData, "its block 01J is damaged: bad index", true),
-            (Code::DamagedData, "its disk may be old: the marker in the bucket is damaged", false),
-            (Code::MaxTenants, "it has series of 3 tenants already (max_tenants)", true),
-            (Code::OnlyDownsampled, "warns: raw samples may be gone for some of the time: x", true),
-            (Code::NotDeleted, "too. They are not deleted, and queries still show them", true),
-            (Code::SeriesLimit, "too many (head_series_limit)", false),
-        ] {
-            assert_eq!(code.is_in(text), expected, "{text}");
-        }
-    }
+        [Code::DamagedData, Code::MaxTenants, Code::NotDeleted, Code::OnlyDownsampled];
 
     proptest! {
         #[test]

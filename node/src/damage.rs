@@ -25,8 +25,7 @@ use crate::codes::Code;
 
 const KIND: SlotKind = SlotKind { magic: b"GRDM", slot_bytes: 4096 };
 
-/// Why damage makes a node's response incomplete. Version 0.5 looks for "is damaged" or "are
-/// damaged" in the text.
+/// Why damage makes a node's response incomplete.
 pub(crate) enum Cause<'a> {
     Frames(u64),
     ChunkFile,
@@ -312,11 +311,10 @@ mod tests {
     }
 
     #[test]
-    fn new_and_old_nodes_recognize_each_cause() {
+    fn other_nodes_recognize_each_cause() {
         for cause in [Cause::Frames(1), Cause::ChunkFile, Cause::Block(Ulid::nil(), "bad index")] {
             let text = cause.to_string();
             assert!(Code::DamagedData.is_in(&text), "{text}");
-            assert!(text.contains(" is damaged") || text.contains(" are damaged"), "{text}");
         }
     }
 

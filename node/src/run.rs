@@ -295,7 +295,6 @@ impl Start {
         self.readiness.watch_head(&head);
         let (fatal_sender, fatal) = mpsc::unbounded_channel();
         let blocks = Blocks::open(&self.config, &self.env, &cluster, bucket).await?;
-        blocks.set_packing(self.config.packing);
         if let Some((shipping, limit)) = blocks.shipping().zip(self.config.heartbeat_period) {
             shipping.listings().backups.limit_period(limit);
         }

@@ -136,10 +136,9 @@ impl Snapshots {
         if self.blocks.shipping().is_none() {
             check_without_bucket(state.members.len(), state.bucket().is_some())?;
         }
-        let cluster = state.cluster_id.filter(|_| state.keeps_backups());
-        let cluster = cluster.ok_or(SnapshotError::Refused(
-            "try again: the cluster has not formed, or some of its nodes run an earlier release",
-        ))?;
+        let cluster = state.formed_id();
+        let cluster =
+            cluster.ok_or(SnapshotError::Refused("try again: the cluster has not formed"))?;
         let replicas = state.hashrings.values().flat_map(|ring| state.replicas(ring));
         let others = replicas.filter(|(id, _)| *id != self.cluster.node_id());
         let mut other_nodes = Vec::from_iter(others.map(|(_, member)| member.name.clone()));

@@ -5,7 +5,6 @@
 mod call;
 mod gate;
 mod health;
-pub(crate) mod rpc;
 mod series;
 mod services;
 mod store;
@@ -24,12 +23,12 @@ use tonic_health::pb::health_server::HealthServer;
 
 use self::gate::Gate;
 use self::health::NodeHealth;
-use self::rpc::info_server::InfoServer;
-use self::rpc::store_server::StoreServer;
 use crate::env::Incoming;
 use crate::read::Querier;
 use crate::readiness::Readiness;
 use crate::server::guard::Guard;
+use proto::thanos::info::info_server::InfoServer;
+use proto::thanos::store_server::StoreServer;
 
 /// A connection that is silent for so long gets a ping, and is closed if no answer comes in as
 /// long again.

@@ -96,44 +96,33 @@ pub trait Sink {
     fn reject(&mut self, reason: &'static str, why: &dyn Fn() -> String);
 
     /// The limits that the sink applies to labels. `target_info` is cut down to fit them.
-    fn label_limits(&self) -> LabelLimits {
-        LabelLimits::default()
-    }
+    fn label_limits(&self) -> LabelLimits;
 
     /// Records that something other than a point was left out.
-    fn warn(&mut self, _what: &dyn Fn() -> String) {}
+    fn warn(&mut self, what: &dyn Fn() -> String);
 
     /// Whether a series belongs to another tenant, whose metadata the sink must not get.
-    fn is_foreign(&mut self, _series: &[u8]) -> bool {
-        false
-    }
+    fn is_foreign(&mut self, series: &[u8]) -> bool;
 
     /// If the sink may change labels: an id that is equal for the series that it stores as one.
-    fn relabeled_id(&mut self, _series: &[u8]) -> Option<proto::SeriesId> {
-        None
-    }
+    fn relabeled_id(&mut self, series: &[u8]) -> Option<proto::SeriesId>;
 
     /// Whether the sink stores the last series that it got.
-    fn has_kept_last(&self) -> bool {
-        true
-    }
+    fn has_kept_last(&self) -> bool;
 
     /// Tells which resource has written a series and since when it counts, for a few series of each
     /// resource. The sink can then notice that two resources share their series.
-    fn note_resource(&mut self, _series: &[u8], _start_ns: u64, _resource: ResourceAttributes<'_>) {
-    }
+    fn note_resource(&mut self, series: &[u8], start_ns: u64, resource: ResourceAttributes<'_>);
 
     /// Called before [`Sink::samples`] gets the sum of the deltas that a series has in one
     /// millisecond. Each part is the identity of a point, which a retry shares, and its value. If
     /// earlier requests had other parts, the sink may return the total of all to store instead.
     fn total_with_earlier(
         &mut self,
-        _series: &[u8],
-        _time_ms: i64,
-        _parts: &mut dyn Iterator<Item = (u64, f64)>,
-    ) -> Option<f64> {
-        None
-    }
+        series: &[u8],
+        time_ms: i64,
+        parts: &mut dyn Iterator<Item = (u64, f64)>,
+    ) -> Option<f64>;
 }
 
 /// What a request had.

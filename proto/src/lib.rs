@@ -32,10 +32,24 @@ pub use sample::{
 };
 pub use tenant::{TenantName, TenantNameError};
 
-/// Generated messages and services of `proto/*.proto`.
+/// Generated messages and services of the calls between nodes.
 #[allow(clippy::all)]
 pub mod rpc {
-    tonic::include_proto!("granary.rpc.v1");
+    pub use peer::v1::*;
+    pub use rpc::v1::*;
+
+    // Generated code finds another package by its path.
+    mod rpc {
+        pub mod v1 {
+            tonic::include_proto!("granary.rpc.v1");
+        }
+    }
+
+    mod peer {
+        pub mod v1 {
+            tonic::include_proto!("granary.peer.v1");
+        }
+    }
 }
 
 /// Generated messages and services of Thanos' StoreAPI.

@@ -35,7 +35,9 @@ impl QueryError {
             QueryError::Canceled => "canceled",
             QueryError::Source(SourceError::Limit(_)) => "execution",
             QueryError::Source(SourceError::Unavailable(_)) => "unavailable",
-            QueryError::Source(SourceError::Internal(_)) => "internal",
+            QueryError::Source(SourceError::Internal(_) | SourceError::Indivisible(_)) => {
+                "internal"
+            }
         }
     }
 
@@ -48,7 +50,7 @@ impl QueryError {
             QueryError::Canceled => 499,
             QueryError::Source(SourceError::Limit(_)) => 422,
             QueryError::Source(SourceError::Unavailable(_)) => 503,
-            QueryError::Source(SourceError::Internal(_)) => 500,
+            QueryError::Source(SourceError::Internal(_) | SourceError::Indivisible(_)) => 500,
         }
     }
 

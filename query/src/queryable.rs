@@ -79,6 +79,9 @@ pub enum SourceError {
     /// The data cannot be read now.
     #[error("{0}")]
     Unavailable(String),
+    /// The source cannot supply a part of the series by itself, for this reason.
+    #[error("{0}")]
+    Indivisible(&'static str),
     /// Stored data is corrupt, or the source has a defect.
     #[error("{0}")]
     Internal(String),

@@ -23,7 +23,7 @@ pub trait SharedMemory: Debug + Send + Sync {
     fn take(&self, bytes: u64) -> Result<(), StorageError>;
 
     /// Takes back bytes that the query no longer needs.
-    fn give_back(&self, _bytes: u64) {}
+    fn give_back(&self, bytes: u64);
 }
 
 /// What a part of a budget has taken out of the whole; given back at the end.

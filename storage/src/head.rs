@@ -75,7 +75,7 @@ use replay::{Replay, Restored};
 use stage::JournalStage;
 use state_file::HeadState;
 
-pub use append::{AppendReport, Appended};
+pub use append::Appended;
 pub use checkpoint::Checkpointed;
 pub use cut::PartSeries;
 pub use erasing::DeletedInHead;
@@ -175,8 +175,6 @@ impl Head {
             memory: Memory::new(options.bytes_max),
             now_ms: AtomicI64::new(i64::MIN),
             started_ms: AtomicI64::new(i64::MAX),
-            // Only packed frames can refer to spilled chunks, so there is no way back.
-            writes_chunk_files: state.is_packed.into(),
             ..Shared::default()
         };
         let partitions = (0..state.partitions).map(|_| Partition::new(state.window_ms)).collect();
@@ -293,18 +291,6 @@ impl Head {
     /// `Journal`: refused frames were not applied; send the batch again. `Invalid`: a series
     /// belongs to another partition, or the columns have different lengths; nothing was applied.
     pub fn append(&self, partition: usize, batch: &SampleBatch) -> Result<Appended, StorageError> {
-        self.store(partition, batch).map(Appended::from)
-    }
-
-    /// Like [`Head::append`], but reports refused metrics apart from conflicts.
-    ///
-    /// # Errors
-    /// As [`Head::append`].
-    pub fn store(
-        &self,
-        partition: usize,
-        batch: &SampleBatch,
-    ) -> Result<AppendReport, StorageError> {
         self.check_batch(partition, batch)?;
         let guarded = &self.partitions[partition];
         let mut payload = guarded.payload.lock();

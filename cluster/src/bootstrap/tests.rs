@@ -13,7 +13,7 @@ fn ids(ids: &[u64]) -> BTreeSet<NodeId> {
 
 fn answer(id: u64, sees: &[u64]) -> Discovered {
     Discovered {
-        applied: None,
+        applied: 0,
         me: Contact { id: NodeId(id), address: format!("h:{id}"), incarnation: Incarnation(1) },
         cluster: None,
         members: Vec::new(),
@@ -21,7 +21,7 @@ fn answer(id: u64, sees: &[u64]) -> Discovered {
         candidacy: None,
         promised: false,
         is_member: None,
-        version: None,
+        version: 0,
         incarnations: BTreeMap::new(),
     }
 }

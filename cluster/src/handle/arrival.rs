@@ -1,7 +1,7 @@
 //! What decides whether a node that has just started may become ready.
 
 use super::Cluster;
-use crate::arrival::{Missing, PROBING_VERSION};
+use crate::arrival::Missing;
 use crate::stray::Size;
 
 impl Cluster {
@@ -18,7 +18,7 @@ impl Cluster {
     /// Names a link with a live node that has not worked since this process began.
     pub fn why_unreached(&self) -> Option<String> {
         let state = self.state();
-        if state.version < PROBING_VERSION || journal::planted!("ready-before-reached") {
+        if journal::planted!("ready-before-reached") {
             return None;
         }
         let mut peers = (*self.lease().live()).clone();

@@ -6,6 +6,7 @@ use super::heartbeats::{Heartbeats, Round};
 use super::*;
 use crate::files::MemberFiles;
 use crate::options::Timings;
+use crate::state::VERSION_MIN;
 use crate::voters::Voters;
 
 const LENGTH: Duration = Duration::from_secs(10);
@@ -20,8 +21,14 @@ impl WallClock for Clock {
     }
 }
 
+fn at_version(version: u32) -> watch::Receiver<Arc<ClusterState>> {
+    let mut state = ClusterState::default();
+    state.version = version;
+    watch::channel(Arc::new(state)).1
+}
+
 fn new_lease() -> Lease {
-    Lease::new(LENGTH, Arc::<Clock>::default())
+    Lease::new(LENGTH, Arc::<Clock>::default(), at_version(VERSION_MIN))
 }
 
 fn nodes(ids: &[u64]) -> BTreeSet<NodeId> {
@@ -173,6 +180,8 @@ async fn a_late_heartbeat_does_not_lengthen_a_lease() {
     pass(9).await;
     lease.take(&granting(1, 2, 1), Instant::now(), 0);
     assert!(lease.valid());
+    let outdated = Lease { agreed: at_version(VERSION_MIN - 1), ..lease.clone() };
+    assert!(outdated.is_granted() && !outdated.valid());
     pass(2).await;
     assert!(!lease.valid(), "ten seconds from the answer, not from the grant");
     lease.take(&granting(1, 3, 77), Instant::now(), 0);
@@ -327,7 +336,7 @@ async fn a_leader_that_starts_again_within_its_term_gives_leases_again() {
 #[tokio::test(start_paused = true)]
 async fn a_suspended_machine_has_lost_its_lease() {
     let clock = Arc::<Clock>::default();
-    let lease = Lease::new(LENGTH, clock.clone());
+    let lease = Lease::new(LENGTH, clock.clone(), at_version(VERSION_MIN));
     lease.take(&bare(1, 1), Instant::now(), 0);
     lease.take(&granting(1, 2, 1), Instant::now(), 0);
     assert!(lease.valid());

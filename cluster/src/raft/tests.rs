@@ -431,7 +431,7 @@ async fn a_restarted_node_takes_no_lease_from_a_deposed_leader() {
             );
             assert_eq!(answer.term, 5, "in round {round} of term {term}");
         }
-        assert_eq!(membership.lease.valid(), gives_lease, "node {leader} in term {term}");
+        assert_eq!(membership.lease.is_granted(), gives_lease, "node {leader} in term {term}");
     }
 }
 

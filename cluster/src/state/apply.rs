@@ -13,7 +13,7 @@ use super::{
 use crate::placement::{self, Candidate};
 
 /// `Err` has the reason of a refusal.
-type Outcome = Result<(), String>;
+pub(super) type Outcome = Result<(), String>;
 
 /// A list that knows more entries than another one cannot have begun this much earlier, unless
 /// cluster time was set back; milliseconds.
@@ -22,7 +22,6 @@ const LIST_SKEW_MS_MAX: i64 = 60_000;
 mod copies;
 mod replicas;
 mod settings;
-mod version_0;
 
 impl ClusterState {
     /// Applies one command, which is entry `index` of the log. A refused command changes nothing.
@@ -58,13 +57,13 @@ impl ClusterState {
             }
             Command::MarkLost { node } => self.mark_lost(*node),
             Command::RaiseVersion { version, unshipped } => {
-                if self.version == 0 {
+                if !self.has_steps() {
                     self.leave_version_0(index, *unshipped);
                 }
                 let bucket = self.bucket();
-                let recorded_moves = self.records_moves();
+                let recorded_moves = self.shares_settings();
                 self.version = self.version.max(*version);
-                if self.records_moves() && !recorded_moves {
+                if self.shares_settings() && !recorded_moves {
                     self.begin_recording_moves(index);
                 }
                 if self.shares_settings() {
@@ -90,7 +89,8 @@ impl ClusterState {
                 if self.is_in(*node, *from) {
                     self.rely_on_bucket(self.flush_ended(*node));
                     self.remove(*node, *last_ms);
-                    self.drained += u64::from(self.version >= 5 && *from == MemberState::Leaving);
+                    self.drained +=
+                        u64::from(self.shares_settings() && *from == MemberState::Leaving);
                 }
                 Ok(())
             }
@@ -274,7 +274,7 @@ impl ClusterState {
             damage: known.map_or(0, |m| m.damage),
             healed: known.map_or(0, |m| m.healed),
         };
-        if self.version == 0 {
+        if !self.has_steps() {
             self.rename_lost(&mut member, wanted.id);
         } else if joins_used_ring {
             member.state = MemberState::Joining;
@@ -296,7 +296,7 @@ impl ClusterState {
                 self.placements.add_joined(&wanted.hashring.name, wanted.id);
             }
         }
-        if has_moved && self.version >= 2 {
+        if has_moved && self.heals_damage() {
             self.change_table(&wanted.hashring.name);
         }
         self.rebuild_fresh_rings();
@@ -334,7 +334,7 @@ impl ClusterState {
 
     /// Removes a node from its ring, if the ring is unused and is not `stays_in`. A ring without
     /// nodes is removed, so that a typing error in `--hashring` leaves nothing behind.
-    fn leave_unused_ring(&mut self, node: NodeId, stays_in: &str) {
+    pub(super) fn leave_unused_ring(&mut self, node: NodeId, stays_in: &str) {
         let Some(name) = self.members.get(&node).map(|m| m.hashring.clone()) else { return };
         let is_routed = self.is_routed_to(&name);
         let Some(ring) = self.hashrings.get_mut(&name) else { return };
@@ -377,7 +377,7 @@ impl ClusterState {
     }
 
     /// Makes new tables for all unused rings. Before the cluster is complete, no ring gets a table.
-    fn rebuild_fresh_rings(&mut self) {
+    pub(super) fn rebuild_fresh_rings(&mut self) {
         if !self.is_complete() {
             return;
         }
@@ -413,7 +413,7 @@ impl ClusterState {
 
     fn mark_used(&mut self, index: u64, name: &str) -> Outcome {
         self.check_ring(name)?;
-        let opens_after = if self.version == 0 { 0 } else { index };
+        let opens_after = if self.has_steps() { index } else { 0 };
         match self.hashrings.get_mut(name) {
             Some(ring) if ring.used => Ok(()),
             Some(ring) if ring.has_table() => {

@@ -117,11 +117,6 @@ impl std::fmt::Display for Gap {
 }
 
 impl ClusterState {
-    /// Whether all nodes can apply the changes that backups need.
-    pub fn keeps_backups(&self) -> bool {
-        self.version >= 7
-    }
-
     /// What the bucket should have of this state.
     pub fn backup(&self) -> Backup {
         let (of_files, of_api): (Vec<_>, Vec<_>) =

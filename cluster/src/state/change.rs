@@ -21,8 +21,7 @@ use super::{Answer, ClusterState, Command};
 /// Approximate size of one tenant or endpoint in an entry.
 const TENANT_BYTES: usize = 200;
 
-/// A change of the agreed state. [`Command`] is public and callers may match on all of it, so new
-/// kinds of changes are added here. Like a command, each may be applied twice without harm.
+/// A change of the agreed state. Like a [`Command`], each may be applied twice without harm.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Starts the next [generation](ClusterState::generation), unless the bucket has a later one.
@@ -77,7 +76,7 @@ pub enum Change {
     },
     /// Records the endpoints that a member reads.
     ReportEndpoints { node: NodeId, endpoints: Arc<BTreeSet<Endpoint>> },
-    /// Has no tag of its own, so its bytes are those that earlier releases write and read.
+    /// Stored logs have no tag for it.
     #[serde(untagged)]
     Command(Command),
 }

@@ -161,11 +161,6 @@ impl Custody {
 }
 
 impl ClusterState {
-    /// Whether all nodes record runs and takeovers.
-    pub fn records_custody(&self) -> bool {
-        self.version >= CUSTODY_VERSION
-    }
-
     /// The current run.
     pub fn run(&self) -> Option<Run> {
         self.custody.run

@@ -77,11 +77,6 @@ impl Expiry {
 }
 
 impl ClusterState {
-    /// Whether all nodes can apply an [`ExpiryChange`].
-    pub fn records_expiry(&self) -> bool {
-        self.version >= EXPIRY_VERSION
-    }
-
     /// The last confirmation, unless a retention has changed or the delay was restarted since.
     pub fn confirmation(&self) -> Option<&Confirmation> {
         self.expiry.confirmation.as_ref().filter(|_| !self.expiry.is_withdrawn)

@@ -73,7 +73,7 @@ impl Moves {
 impl ClusterState {
     /// Whether a ring may have samples of a tenant of this time or a later one.
     pub fn may_have(&self, ring: &str, tenant: &str, time_ms: i64) -> bool {
-        if !self.records_moves() || self.route_of(tenant).0 == ring {
+        if !self.shares_settings() || self.route_of(tenant).0 == ring {
             return true;
         }
         let mut globs = self.moves.left_by_glob.get(ring).into_iter().flatten();
@@ -109,7 +109,7 @@ impl ClusterState {
 
     /// Records that a tenant wrote to `former` until this entry, if its ring is another one now.
     pub(super) fn note_move(&mut self, index: u64, tenant: &str, former: &str) {
-        if !self.records_moves() || former == self.route_of(tenant).0 {
+        if !self.shares_settings() || former == self.route_of(tenant).0 {
             return;
         }
         self.moves.pending.insert(tenant.to_owned(), index);
@@ -143,9 +143,5 @@ impl ClusterState {
         for ring in self.hashrings.values().filter(|ring| ring.used) {
             self.moves.record(index, ANY_TENANT, &ring.name);
         }
-    }
-
-    pub(super) fn records_moves(&self) -> bool {
-        self.version >= 5
     }
 }

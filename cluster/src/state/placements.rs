@@ -280,7 +280,7 @@ impl ClusterState {
     /// Whether the leader may place tenants of this hashring, or has done so.
     pub fn places_tenants(&self, ring: &Hashring) -> bool {
         let is_large = ring.nodes.len() > ring.smallest_set();
-        self.version >= PLACEMENT_VERSION && ring.is_open() && is_large
+        self.knows_zones() && ring.is_open() && is_large
             || self.placements.by_ring.contains_key(&ring.name)
     }
 

@@ -151,11 +151,6 @@ impl AgreedFiles {
 }
 
 impl ClusterState {
-    /// Whether all nodes can apply the commands about rules.
-    pub fn keeps_rules(&self) -> bool {
-        self.version >= 6
-    }
-
     /// See [`AgreedFiles`].
     pub fn rule_files(&self) -> AgreedFiles {
         let reports = self.rules.reports.iter();

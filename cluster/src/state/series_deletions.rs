@@ -382,11 +382,6 @@ impl SeriesDeletions {
 }
 
 impl ClusterState {
-    /// Whether all nodes can delete series.
-    pub fn deletes_series(&self) -> bool {
-        self.version >= SERIES_DELETIONS_VERSION
-    }
-
     /// All deletions of series that are on record, by tenant and age.
     pub fn series_deletions(&self) -> impl Iterator<Item = &SeriesDeletion> {
         self.series_deletions.all()

@@ -105,11 +105,6 @@ impl LostDisk {
 }
 
 impl ClusterState {
-    /// Whether all nodes can apply the commands about settings.
-    pub fn shares_settings(&self) -> bool {
-        self.version >= 5
-    }
-
     /// The bucket that the cluster has used, whatever the flags of a node say.
     pub fn bucket(&self) -> Option<BucketKind> {
         if self.shares_settings() {

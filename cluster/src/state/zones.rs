@@ -71,7 +71,6 @@ impl ClusterState {
         let unfit = self.why_unfit(ring);
         let reason = match self.phase_of(ring) {
             Phase::Zones => return None,
-            _ if self.version < ZONES_VERSION => "not all nodes are upgraded yet",
             _ if unfit.is_some() => return unfit,
             // Its first write makes it count zones.
             _ if !ring.used => return None,
@@ -135,7 +134,7 @@ impl ClusterState {
     /// Whether [`ClusterState::switch_domain`] would change anything. All nodes with a lease have
     /// applied the log up to `applied`.
     pub(crate) fn is_switch_due(&self, ring: &Hashring, applied: u64) -> bool {
-        if self.version < ZONES_VERSION || !ring.used {
+        if !self.knows_zones() || !ring.used {
             return false;
         }
         match self.phase_of(ring) {
@@ -204,7 +203,7 @@ impl ClusterState {
     /// A hashring without samples counts zones from its first write on.
     pub(super) fn start_with_zones(&mut self, name: &str) {
         let Some(ring) = self.hashrings.get(name) else { return };
-        if self.version >= ZONES_VERSION && self.why_unfit(ring).is_none() {
+        if self.knows_zones() && self.why_unfit(ring).is_none() {
             self.zonings.insert(name.to_owned(), self.zoning_of(ring));
         }
     }

@@ -59,7 +59,7 @@ async fn round(membership: &Membership) -> Result<()> {
     if let Some(ours) = membership.identity.cluster_id() {
         // Nodes of any other cluster refuse to answer.
         let successor = answers.iter().find_map(|a| a.cluster.filter(|theirs| *theirs != ours));
-        return match successor.filter(|_| !membership.lease.valid()) {
+        return match successor.filter(|_| !membership.lease.is_granted()) {
             Some(successor) => follow(membership, ours, successor),
             None => membership.finish_initialising().await,
         };

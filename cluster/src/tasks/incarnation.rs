@@ -37,7 +37,7 @@ pub async fn run(membership: Arc<Membership>) -> ClusterError {
 async fn advance(membership: &Membership) -> Result<(), ClusterError> {
     // Without a lease the node promises nothing that an old copy could lack. And a node that runs
     // on an old copy must be refused before its incarnation advances.
-    match membership.lease.valid() {
+    match membership.lease.is_granted() {
         true => membership.advance_incarnation().await,
         false => Ok(()),
     }

@@ -41,7 +41,7 @@ pub async fn run(membership: Arc<Membership>) {
 /// The nodes that should be reachable. Without a lease, this node does not know which are down.
 fn expected(membership: &Membership) -> BTreeSet<NodeId> {
     let state = membership.raft.state();
-    let live = membership.lease.valid().then(|| membership.lease.live());
+    let live = membership.lease.is_granted().then(|| membership.lease.live());
     let others = state.members.keys().copied().filter(|id| *id != membership.node_id());
     others.filter(|id| live.as_ref().map_or(!state.is_lost(*id), |it| it.contains(id))).collect()
 }

@@ -170,7 +170,7 @@ impl Membership {
         let waits = others.map(|(id, member)| async move {
             loop {
                 match self.ask(*id, &member.address).await {
-                    Ok(answer) if answer.applied.is_none_or(|at| at >= index) => return,
+                    Ok(answer) if answer.applied >= index => return,
                     // Its process has ended, and the next one begins without a lease.
                     Err(status) if is_unsent(&status) => return,
                     _ => tokio::time::sleep(RETRY_PAUSE).await,

@@ -31,7 +31,7 @@ pub async fn run(membership: Arc<Membership>) {
         let mut nodes = membership.raft.voters().all();
         nodes.extend(state.members.keys());
         let lease = &membership.lease;
-        let live = lease.valid().then(|| lease.live());
+        let live = lease.is_granted().then(|| lease.live());
         silence.update(&nodes, live.as_deref());
         outages.update(
             &state,
@@ -125,7 +125,7 @@ impl View<'_> {
             state,
             silence,
             outages,
-            has_lease: membership.lease.valid(),
+            has_lease: membership.lease.is_granted(),
             follow: raft.nodes().into_keys().collect(),
             vote: raft.voters().all(),
             up_to_date: raft.up_to_date(),
@@ -218,7 +218,7 @@ impl View<'_> {
             .follow
             .iter()
             .any(|id| !self.state.members.contains_key(id) && !self.is_silent(*id));
-        let may_raise = self.state.version == 0 || !is_followed;
+        let may_raise = !self.state.is_supported() || !is_followed;
         let step = known.next_version(self.silent_max).filter(|_| may_raise);
         let step = step.map(Change::from).or_else(|| known.next_raise());
         let step = step.or_else(|| known.next_end_of_terms());

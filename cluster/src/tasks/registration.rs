@@ -31,7 +31,7 @@ pub async fn run(membership: Arc<Membership>) {
         }
         drain.is_removed = match me {
             None => drain.is_asked,
-            Some(_) if !is_leaving || membership.lease.valid() => false,
+            Some(_) if !is_leaving || membership.lease.is_granted() => false,
             Some(_) => drain.is_removed && drain.is_asked || is_removed(&membership).await,
         };
         *membership.drain.lock() = drain;

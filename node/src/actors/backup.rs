@@ -73,7 +73,7 @@ async fn save_if_due(
     let state = cluster.state();
     // The leader cannot reach the private directories of other nodes.
     let is_responsible = cluster.leads() || shipping.is_private();
-    let is_able = state.keeps_backups() && blocks.custody().check::<ActAsOwner>().is_ok();
+    let is_able = blocks.custody().check::<ActAsOwner>().is_ok();
     if !std::mem::replace(was_able, is_able) && is_able {
         tracing::info!("this node may now change the bucket");
     }

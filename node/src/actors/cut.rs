@@ -66,7 +66,6 @@ impl Actor for CutActor {
         myself: ActorRef<Message>,
         arguments: Arguments,
     ) -> Result<State, ActorProcessingErr> {
-        use_new_formats(&arguments.services);
         myself.send_after(arguments.services.times.tick, || Message::Cut);
         myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
         myself.send_after(FLUSH_EVERY, || Message::Flush);
@@ -103,7 +102,6 @@ impl Actor for CutActor {
                 myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
             }
             Message::Flush => {
-                use_new_formats(&arguments.services);
                 if early_cut.advance(&arguments.services).await {
                     arguments.upload_now();
                 }
@@ -155,16 +153,5 @@ impl Arguments {
         if let Err(error) = result {
             tracing::error!(%error, "the checkpoint failed; the journal grows until one succeeds");
         }
-    }
-}
-
-/// Lets the head write the formats that all nodes can read.
-fn use_new_formats(services: &Services) {
-    let state = services.cluster.state();
-    if state.writes_short_frames() {
-        services.head.write_short_frames();
-    }
-    if state.writes_chunk_files() {
-        services.head.write_chunk_files();
     }
 }

@@ -19,7 +19,7 @@ use crate::blocks::ClearedRecord;
 use crate::blocks::erasing::BucketSearch;
 use crate::blocks::messages::Purge;
 use crate::blocks::permit::{ActAsOwner, ClearTenants};
-use crate::blocks::trash::{NO_TRASH_YET, line_of};
+use crate::blocks::trash::line_of;
 use crate::env::run_blocking;
 use crate::error::NodeError;
 
@@ -143,11 +143,7 @@ impl Progress {
         let bytes: u64 = trash.iter().map(|one| one.amount.bytes).sum();
         services.metrics.bucket_trash.set(bytes as i64);
         for new in trash.iter().filter(|one| !self.announced.contains(one)) {
-            let what = match services.cluster.state().records_custody() {
-                true => line_of(new),
-                false => format!("blocks of {}; {NO_TRASH_YET}", new.tenant),
-            };
-            tracing::warn!(audit = true, what, "hidden, and going to be deleted");
+            tracing::warn!(audit = true, what = line_of(new), "hidden, and going to be deleted");
         }
         self.announced = trash;
     }

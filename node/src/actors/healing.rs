@@ -122,12 +122,11 @@ impl Healing {
     }
 }
 
-/// Whether there is a bucket to which other replicas can upload what this node lacks. While nodes
-/// are updated from a build that does not heal damage, nobody would.
+/// Whether there is a bucket to which other replicas can upload what this node lacks.
 fn can_heal(services: &Services) -> bool {
     let state = services.cluster.state();
     let ring = state.ring_with(services.cluster.node_id());
-    state.heals_damage() && ring.is_some_and(|ring| ring.used) && services.cluster.has_bucket()
+    ring.is_some_and(|ring| ring.used) && services.cluster.has_bucket()
 }
 
 /// Returns whether no damaged chunk file is left: further damage to one would go unnoticed.
@@ -146,7 +145,7 @@ async fn cut_damaged_parts(services: &Services) -> bool {
 /// wait for. So the leader declares it healed.
 async fn confirm_accepted(cluster: &Cluster) {
     let state = cluster.state();
-    if !cluster.leads() || !state.shares_settings() {
+    if !cluster.leads() {
         return;
     }
     for (node, member) in state.members.iter().filter(|(_, member)| member.damage > 0) {

@@ -107,6 +107,9 @@ fn without_lease(cluster: &Cluster, state: &ClusterState) -> String {
     if cluster.lease().is_suspended() {
         return SUSPENDED.to_owned();
     }
+    if cluster.lease().is_granted() && state.is_complete() && !state.is_supported() {
+        return why_outdated(state.version);
+    }
     if let Some(why) = cluster.why_stray() {
         return why;
     }
@@ -126,10 +129,25 @@ fn without_lease(cluster: &Cluster, state: &ClusterState) -> String {
         }
         false => "",
     };
+    if cluster.lease().is_granted() && !state.is_complete() {
+        return "not all nodes that founded the cluster have registered yet".to_owned();
+    }
     if status.cluster_id.is_none() && !status.message.is_empty() {
         return format!("no lease from a leader yet (discovering): {}", status.message);
     }
     format!("no lease from a leader yet ({}){links}{hint}", status.phase.as_str())
+}
+
+/// Why a node that hears the leader does not serve. Version 0 is also that of a new cluster.
+fn why_outdated(version: u32) -> String {
+    let when = match version {
+        0 => "the nodes agree on their version in a moment. If that lasts, some",
+        _ => "some nodes are down, and are waited for 30 s, or they",
+    };
+    format!(
+        "{when} run a release before 0.7.0 (cluster state version {version}). Update all nodes to \
+         0.7.0 first, or stop them all and start them with this release"
+    )
 }
 
 /// Why the cluster may lose no other disk yet, as far as it concerns this node: it does not take
@@ -159,10 +177,6 @@ fn unfinished_step(cluster: &Cluster) -> Option<String> {
         MemberState::Lost => {
             return Some("the cluster took its disk for lost; it joins again".to_owned());
         }
-    }
-    // While nodes are updated from a build that does not heal lost disks, nobody waits for that.
-    if state.version == 0 {
-        return None;
     }
     let older = state.members.iter().find(|(other, _)| state.replaces(id, **other));
     let (old, replaced) = older?;
@@ -295,11 +309,6 @@ impl State {
             return Some(reason);
         }
         let state = cluster.state();
-        // At version 0 the successor of a lost node would be active, and so ready, while the lost
-        // one still votes and counts as a copy.
-        if state.version == 0 && state.is_complete() {
-            return Some("the nodes agree on their version in a moment".to_owned());
-        }
         let ring = self.arguments.hashring.as_ref()?;
         let table = state.hashrings.get(ring).is_some_and(|r| r.has_table());
         (!table).then(|| format!("hashring {ring:?} has no shard table yet"))

@@ -35,7 +35,7 @@ impl Periodic for SettingsActor {
             let _ = self.fatal.send(why);
             return Ok(Duration::MAX);
         }
-        let may_report = state.shares_settings() && self.cluster.lease().valid();
+        let may_report = self.cluster.lease().valid();
         // Files may change at any time.
         let compactor = self.blocks.compactor();
         let settings = NodeSettings {

@@ -105,9 +105,6 @@ impl Backups {
     }
 
     pub(super) async fn restart_delays(&self) -> Result<(), StorageError> {
-        if !self.cluster.state().records_custody() {
-            return Ok(());
-        }
         let change =
             CustodyChange::RestartDelays { time_ms: self.now_ms()?, delay_ms: self.delay_ms() };
         done(self.cluster.change_custody(change).await)
@@ -121,17 +118,11 @@ impl Backups {
             watch.start.is_none() && watch.phase() != Phase::Owner
         };
         let lease = self.cluster.lease();
-        if is_due
-            && lease.valid()
-            && self.cluster.state().keeps_backups()
-            && self.cluster.catch_up().await.is_ok()
-        {
+        if is_due && lease.valid() && self.cluster.catch_up().await.is_ok() {
             let agreed = Agreed::of(&self.cluster.state());
             self.watch.lock().start = lease.cluster_time_ms().map(|now_ms| (agreed, now_ms));
             // Else a quick rolling restart would leave no node that may write one.
-            if self.cluster.state().records_custody()
-                && let Err(error) = self.cluster.change_custody(CustodyChange::WantGeneration).await
-            {
+            if let Err(error) = self.cluster.change_custody(CustodyChange::WantGeneration).await {
                 tracing::debug!(%error, "this node waits for the next regular heartbeat");
             }
         }
@@ -192,9 +183,6 @@ impl Backups {
         let state = self.cluster.state();
         let start = self.watch.lock().start;
         let Agreed { generation, claim, .. } = start.map_or(Agreed::of(&state), |start| start.0);
-        if !state.records_custody() {
-            return Ok(());
-        }
         done(self.cluster.change_custody(CustodyChange::Yield { generation, claim }).await)
     }
 
@@ -224,9 +212,6 @@ impl Backups {
         found: Heartbeat,
         is_claimed: bool,
     ) -> Result<(), StorageError> {
-        if !self.cluster.state().records_custody() {
-            return Ok(());
-        }
         let run = Run::after([after, found.run], is_claimed, self.random.lock().random());
         let found = found.run.map(|run| (run, found.generation));
         let change = CustodyChange::BeginRun { after, found, run, time_ms: self.now_ms()? };

@@ -60,7 +60,6 @@ impl Custody<'_> {
         let state = cluster.state();
         let (holds, why) = match obstacle {
             Obstacle::NoLease => (leased_ms(cluster).is_none(), "this node has no lease"),
-            Obstacle::OldNodes => (!state.shares_settings(), "some nodes run an earlier release"),
             Obstacle::NoCompactor => (
                 state.compactors().next().is_none(),
                 "no node has the role compact and --compact=auto or on",

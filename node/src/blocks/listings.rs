@@ -263,8 +263,8 @@ impl Listings {
         }
         // After the load, so that a node can use its copy of the list while the bucket is down.
         if self.backups.tick() != Next::Wait {
-            // A new cluster checks no markers until it has agreed on its version.
-            if state.version == 0 {
+            // A cluster checks no markers until it has formed.
+            if state.formed_id().is_none() {
                 return Ok(());
             }
             if !self.is_compared() {
@@ -296,9 +296,7 @@ impl Listings {
 
     /// Id of the cluster, if the nodes share lists.
     fn sharing_cluster(&self) -> Option<String> {
-        let state = self.cluster.state();
-        let shares = !self.is_private && state.shares_lists();
-        state.cluster_id.filter(|_| shares).map(|id| id.to_string())
+        self.marking_cluster().filter(|_| !self.is_private)
     }
 
     /// The lists in the bucket. A private directory has them for a takeover.

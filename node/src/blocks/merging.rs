@@ -6,7 +6,6 @@ use std::sync::Arc;
 use storage::StorageError;
 use storage::block::BlockMeta;
 use storage::bucket::compaction::{RANGE_MS, other_compactor};
-use storage::chunk::Packing;
 use storage::merge::disk::{DiskJob, DiskRules, merge_on_disk, plan_disk};
 use storage::merge::packing::plan_packing;
 use tokio::time::{Duration, Instant};
@@ -23,8 +22,6 @@ use crate::metrics::Metrics;
 
 /// A block expires whole, so none may be longer than this share of `--tsdb.retention`.
 const RETENTION_SHARE: i64 = 5;
-/// From this version of the cluster state on, all nodes can read the decimal chunks of a peer.
-const PACKING_VERSION: u32 = 11;
 
 /// What the flags say of merges on the disk.
 #[derive(Clone, Copy)]
@@ -56,16 +53,6 @@ fn key_of(job: &DiskJob) -> JobKey {
 }
 
 impl Blocks {
-    /// Applies `--tsdb.pack`. Only the first call counts.
-    pub(crate) fn set_packing(&self, packing: Packing) {
-        self.packing.get_or_init(|| packing);
-    }
-
-    fn packing(&self) -> Packing {
-        let is_allowed = self.cluster.state().version >= PACKING_VERSION;
-        self.packing.get().copied().filter(|_| is_allowed).unwrap_or_default()
-    }
-
     /// Runs the jobs that are due. Those that fail pause for `retry`, and twice as long each time.
     pub(crate) async fn merge_on_disk(
         self: &Arc<Self>,
@@ -116,7 +103,7 @@ impl Blocks {
                 && self.shipping.iter().all(|shipping| shipping.is_readable(meta.ulid))
         };
         let mut jobs = plan_disk(&metas, DiskRules { range_ms, range_ms_max, now_ms }, is_ready);
-        jobs.extend(plan_packing(&metas, &jobs, self.packing(), is_ready));
+        jobs.extend(plan_packing(&metas, &jobs, self.packing, is_ready));
         Some(jobs)
     }
 
@@ -136,7 +123,7 @@ impl Blocks {
         let memory_bytes = self.resources.memory_bytes;
         let local = self.local.clone();
         let tombstones = self.final_tombstones(&inputs[0]);
-        let packing = self.packing();
+        let packing = self.packing;
         let staged = self.resources.on_own_thread(async move {
             let dir = local.dir();
             let staged =

@@ -11,7 +11,6 @@ use storage::StorageError;
 pub(crate) enum Obstacle {
     /// The node knows neither the time nor whether its cluster state is current.
     NoLease,
-    OldNodes,
     NoCompactor,
     /// The cluster has a bucket, and this node was started without it.
     NoBucket,
@@ -72,9 +71,9 @@ table! {
     Upload: OwnMarker, [Foreign, Behind, Uncompared];
     /// Write the heartbeat and the backup, and make a deletion of series final.
     ActAsOwner: OwnMarker, [NoLease, NoBucket, Foreign, Behind, Uncompared, Watching];
-    PlanJobs: Nothing, [OldNodes, NoCompactor, StaleList, NoLease, Neighbour];
+    PlanJobs: Nothing, [NoCompactor, StaleList, NoLease, Neighbour];
     /// Compact, downsample, mark and delete blocks in the bucket.
-    RunJob: AllMarkers, [OldNodes, NoCompactor, StaleList, NoLease, Foreign, Behind, Uncompared,
+    RunJob: AllMarkers, [NoCompactor, StaleList, NoLease, Foreign, Behind, Uncompared,
         Watching, Contested, Neighbour];
     /// Remove the blocks and leftovers of deletions from the bucket.
     ClearBucket: AllMarkers, [NoLease, Foreign, Behind, Uncompared, Watching, Contested, Neighbour];
@@ -90,7 +89,7 @@ table! {
     CleanDisk: Nothing, [NoLease];
     /// Remove a damaged block with deleted series whole, and rely on the bucket for the others.
     DropDamaged: Nothing, [NoLease, Loss, StaleList];
-    PlanMerges: Nothing, [NoLease, OldNodes, NoBucket, StaleList, Flushing];
+    PlanMerges: Nothing, [NoLease, NoBucket, StaleList, Flushing];
     /// Remove the sources of a merge from the disk.
     Replace: Nothing, [Flushing];
     /// Remove local blocks after `--tsdb.retention`.
@@ -158,7 +157,6 @@ mod tests {
         for (expected, facts, accident) in [
             ("++++ +++ ++++++", &[][..], "none"),
             ("+--- ++- ----+-", &[NoLease], "cut off from the leader"),
-            ("++-+ +++ +++-++", &[OldNodes], "an update from the first release"),
             ("++-+ +++ ++++++", &[NoCompactor], "--compact=off"),
             ("+-++ -+- +++-+-", &[NoBucket], "a start without the bucket flag"),
             ("++++ +++ +++++-", &[Unshared], "a directory on each node"),

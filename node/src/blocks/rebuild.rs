@@ -161,9 +161,7 @@ impl<'a> Rebuild<'a> {
                 if self.listings.is_listed_elsewhere().await? {
                     self.listings.note_other_bucket();
                 }
-                if self.cluster.state().shares_settings() {
-                    done(self.cluster.propose(Command::ClaimBucket).await)?;
-                }
+                done(self.cluster.propose(Command::ClaimBucket).await)?;
                 self.listings.take_bucket(&own).await?;
             }
         }
@@ -212,10 +210,8 @@ impl<'a> Rebuild<'a> {
 
     async fn take_over(&self, from: &str, way: Way) -> Result<Taken, StorageError> {
         let state = self.cluster.state();
-        let now_ms = self.cluster.lease().cluster_time_ms().filter(|_| state.records_custody());
-        let now_ms = now_ms.ok_or_else(|| {
-            try_again("the new cluster has not formed, or some of its nodes run an earlier release")
-        })?;
+        let now_ms = state.formed_id().and(self.cluster.lease().cluster_time_ms());
+        let now_ms = now_ms.ok_or_else(|| try_again("the new cluster has not formed"))?;
         let (markers, _) = self.listings.markers().await?;
         markers.check_takeover(Some(from)).map_err(StorageError::Invalid)?;
         let others = self.listings.unrestored(&markers).await?.into_iter().filter(|it| *it != from);

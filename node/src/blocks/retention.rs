@@ -171,9 +171,6 @@ impl Blocks {
             time_ms: now_ms.ok_or("this node has no lease")?,
             ..Confirmation::default()
         };
-        if !state.records_expiry() {
-            return Err("some nodes run an earlier release".to_owned());
-        }
         let Some(compactor) = &self.compactor else {
             confirmation.disks_ms = state.disk_retentions_ms();
             return Ok((confirmation, Confirmable::default()));

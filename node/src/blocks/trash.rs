@@ -10,10 +10,6 @@ use super::Blocks;
 use super::agreed::{deleted_tenants, done, leased_ms, try_again};
 use super::reports::{deletions_of_series, expired_series, shortened, time};
 
-/// A leader with an earlier release erases such blocks at once.
-pub(crate) const NO_TRASH_YET: &str = "until all nodes run 0.5, blocks of a deleted tenant that turn \
-    up in the bucket may be deleted at once, and cannot be kept: finish the update first";
-
 pub(crate) fn line_of(trash: &Trash) -> String {
     let Trash { tenant, amount, .. } = trash;
     let (which, remedy) = match trash.reason {
@@ -48,9 +44,7 @@ impl Blocks {
 
     /// All that is going to be destroyed, for the report of a command that restarts the delay.
     pub(crate) fn upcoming_deletions(&self) -> Vec<String> {
-        let mut trash = self.trash().unwrap_or_default();
-        let has_trash = self.cluster.state().records_custody();
-        trash.retain(|one| has_trash || one.reason == TrashReason::Expired);
+        let trash = self.trash().unwrap_or_default();
         let state = self.cluster.state();
         let series = deletions_of_series(&state).chain(expired_series(&state));
         shortened(series.chain(trash.iter().map(line_of)))
@@ -59,9 +53,6 @@ impl Blocks {
     /// Lets queries read the blocks in the trash that are a deleted tenant's.
     pub(crate) async fn keep_trash(&self, tenant: &str) -> Result<(), StorageError> {
         let state = self.cluster.state();
-        if !state.records_custody() {
-            return Err(StorageError::Invalid(NO_TRASH_YET.to_owned()));
-        }
         let trash = self.trash().ok_or_else(|| try_again("this node has no lease or no bucket"))?;
         let has_some =
             trash.iter().any(|it| it.tenant == tenant && it.reason == TrashReason::DeletedTenant);
@@ -80,7 +71,7 @@ impl Blocks {
         done(self.cluster.change_custody(change).await)
     }
 
-    /// Gives operators the whole delete delay again, once all nodes can.
+    /// Gives operators the whole delete delay again.
     pub(crate) async fn restart_delays(&self) -> Result<(), StorageError> {
         match &self.shipping {
             Some(shipping) => shipping.listings().backups.restart_delays().await,

@@ -331,7 +331,7 @@ pub(super) fn ask_node(
     let why = match question.answer_of::<Shown>()?.import {
         Some(rules) if !rules.deleting => return Ok(Some(rules)),
         Some(_) => format!("{tenant} is being deleted: wait for the end in `granary tenant ls`"),
-        None => "the node of --node has no bucket, or runs an earlier release".to_owned(),
+        None => "the node of --node has no bucket".to_owned(),
     };
     Err(CliError::Failed(why))
 }

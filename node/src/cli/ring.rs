@@ -108,7 +108,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                 if accepted.damaged {
                     return format!(
                         "queries still fail for the damage in hashring {hashring}: a \
-                         node is down, busy, cannot write or runs an earlier release; check \
+                         node is down, busy or cannot write; check \
                          `granary status`, and repeat this command\n"
                     );
                 }

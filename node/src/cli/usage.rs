@@ -107,9 +107,8 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
     Ok(())
 }
 
-/// A node of 0.6 reports only since when reads are known.
 fn unused_since(report: &UsageReport) -> Option<String> {
-    let since_ms = report.unused_since_ms.or(report.reads_since_ms)?;
+    let since_ms = report.unused_since_ms?;
     let (count, unit) = match (report.time_ms - since_ms).max(0) / 60_000 {
         minutes @ ..120 => (minutes, "minutes"),
         minutes @ ..2_880 => (minutes / 60, "hours"),

@@ -258,7 +258,7 @@ impl Refusal {
         match self {
             Refusal::Bad(_) | Refusal::Write(WriteError::Invalid(_)) => StatusCode::BAD_REQUEST,
             Refusal::WebPage | Refusal::OtherTenant(..) => StatusCode::FORBIDDEN,
-            Refusal::Write(WriteError::TooLarge(_)) => StatusCode::PAYLOAD_TOO_LARGE,
+            Refusal::Write(WriteError::TooLarge { .. }) => StatusCode::PAYLOAD_TOO_LARGE,
             Refusal::Unsupported(_) => StatusCode::UNSUPPORTED_MEDIA_TYPE,
             Refusal::Write(
                 WriteError::Unavailable(_) | WriteError::SlowBody | WriteError::BrokenBody(_),

@@ -1,7 +1,6 @@
 //! Tests of the page and of the turns for logging.
 
 use super::*;
-use crate::write::replica::ReplicaError;
 
 #[tokio::test(start_paused = true)]
 async fn each_kind_of_event_is_logged_once_a_minute() {
@@ -15,7 +14,7 @@ async fn each_kind_of_event_is_logged_once_a_minute() {
 fn the_page_shows_what_was_counted() {
     let metrics = Metrics::default();
     metrics.count_request("receive", 200);
-    metrics.count_replication(&Err(ReplicaError("x".into())));
+    metrics.count_copy(false);
     let page = metrics.page().unwrap();
     assert!(page.contains("granary_http_requests_total{handler=\"receive\",code=\"200\"} 1"));
     assert!(page.contains("granary_receive_replications_total{result=\"unavailable\"} 1"));

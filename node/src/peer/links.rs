@@ -9,11 +9,11 @@ use proto::rpc::peer_server::PeerServer;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-use super::client::MESSAGE_BYTES_MAX;
-use super::rpc::peer_changes_server::PeerChangesServer;
-use super::rpc::peer_writes_server::PeerWritesServer;
 use super::service::PeerService;
+use crate::client::peers::MESSAGE_BYTES_MAX;
 use crate::env::Incoming;
+use proto::rpc::peer_changes_server::PeerChangesServer;
+use proto::rpc::peer_writes_server::PeerWritesServer;
 
 /// A connection of a peer that is silent for so long is asked for a sign of life, and closed when
 /// none comes in as long again.

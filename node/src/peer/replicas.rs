@@ -13,13 +13,13 @@ use proto::{NodeId, SeriesId, TenantName};
 use tokio::time::timeout;
 use tonic::{Response, Status};
 
-use super::client::{client_of, writes_client_of};
-use super::rpc::{NewestRequest, StoreRequest, StoreResponse};
 use super::short;
-use super::writes::{NEWEST_AS_RECORD, encode_ids, outcome_of};
+use super::writes::{encode_ids, report_of};
+use crate::client::peers::writes_client_of;
 use crate::metrics::Metrics;
 use crate::write::lanes::Lanes;
-use crate::write::replica::{ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
+use crate::write::replica::{ReplicaError, ReplicaReport, Replicas};
+use proto::rpc::{NewestRequest, StoreRequest, StoreResponse};
 
 /// All replicas of the cluster, this node included.
 pub struct ClusterReplicas {
@@ -35,29 +35,15 @@ pub struct ClusterReplicas {
 
 #[async_trait]
 impl Replicas for ClusterReplicas {
-    async fn append(
-        &self,
-        node: NodeId,
-        ring: &str,
-        record: Record,
-    ) -> Result<ReplicaOutcome, ReplicaError> {
-        self.store(node, ring, record).await.map(ReplicaOutcome::from)
-    }
-
-    async fn store(
-        &self,
-        node: NodeId,
-        ring: &str,
-        record: Record,
-    ) -> Result<ReplicaReport, ReplicaError> {
+    async fn store(&self, node: NodeId, record: Record) -> Result<ReplicaReport, ReplicaError> {
         let result = if node != self.cluster.node_id() {
             // One deadline for all attempts.
-            let stored = timeout(self.deadline, self.store_there(node, ring, record)).await;
+            let stored = timeout(self.deadline, self.store_there(node, record)).await;
             stored.unwrap_or_else(|_| Err(self.timed_out()))
         } else if let Some(lanes) = &self.lanes {
             lanes.store(record).await
         } else {
-            Err(ReplicaError("this node has no role receive".to_owned()))
+            Err(ReplicaError::Unavailable("this node has no role receive".to_owned()))
         };
         self.metrics.count_copy(result.is_ok());
         result
@@ -66,7 +52,6 @@ impl Replicas for ClusterReplicas {
     async fn newest(
         &self,
         node: NodeId,
-        ring: &str,
         tenant: &TenantName,
         ids: &[SeriesId],
     ) -> Result<Vec<(u32, i64)>, ReplicaError> {
@@ -76,15 +61,6 @@ impl Replicas for ClusterReplicas {
             return Ok(lanes.newest(tenant, ids));
         }
         let ids = Bytes::from(encode_ids(ids));
-        if !self.cluster.state().serves_peer_writes() {
-            let request = AppendRequest {
-                hashring: ring.to_owned(),
-                record: [&NEWEST_AS_RECORD[..], &ids].concat().into(),
-                tenant: tenant.to_string(),
-                ..AppendRequest::default()
-            };
-            return Ok(self.append_released(node, request).await?.conflicts);
-        }
         let client = writes_client_of(&self.cluster, node).ok_or_else(no_member)?;
         let call = self.call(node, ids.len(), |header| {
             let header = Some(header);
@@ -100,27 +76,23 @@ impl ClusterReplicas {
     async fn store_there(
         &self,
         node: NodeId,
-        ring: &str,
         record: Record,
     ) -> Result<ReplicaReport, ReplicaError> {
-        let (tenant, epoch) = record.origin();
+        let (tenant, _) = record.origin();
         let mut append = AppendRequest {
             header: None,
-            hashring: ring.to_owned(),
-            epoch: epoch.0,
             record: Bytes::new(),
             beyond_quota: matches!(&record, Record::Samples(batch) if batch.beyond_quota),
             tenant: tenant.to_string(),
         };
         if let Record::Samples(batch) = &record
-            && self.cluster.state().accepts_short_ids()
             && let Some((short_record, ids)) = short::shorten(batch)
         {
             let append = Some(append.clone());
             let mut request = StoreRequest { append, short_record, short_ids: Some(ids) };
             while let Some(sent) = request.short_ids.clone() {
                 let response = self.call_store(node, &request).await?;
-                let Some(unresolved) = &response.unresolved else { return response.try_into() };
+                let Some(unresolved) = &response.unresolved else { return report_of(response) };
                 request.short_record = Bytes::new();
                 request.short_ids = short::amended(sent, unresolved, &batch.ids);
             }
@@ -128,11 +100,8 @@ impl ClusterReplicas {
         let mut encoded = Vec::new();
         record.encode(&mut encoded);
         append.record = encoded.into();
-        if !self.cluster.state().serves_peer_writes() {
-            return self.append_released(node, append).await.map(ReplicaReport::from);
-        }
         let request = StoreRequest { append: Some(append), ..StoreRequest::default() };
-        self.call_store(node, &request).await?.try_into()
+        report_of(self.call_store(node, &request).await?)
     }
 
     async fn call_store(
@@ -148,21 +117,6 @@ impl ClusterReplicas {
             async move { client.store(request).await }
         });
         call.await
-    }
-
-    /// Calls `Peer.Append`, which is all that nodes of 0.4 and earlier have.
-    async fn append_released(
-        &self,
-        node: NodeId,
-        request: AppendRequest,
-    ) -> Result<ReplicaOutcome, ReplicaError> {
-        let client = client_of(&self.cluster, node).ok_or_else(no_member)?;
-        let call = self.call(node, request.record.len(), |header| {
-            let request = AppendRequest { header: Some(header), ..request.clone() };
-            let mut client = client.clone();
-            async move { client.append(request).await }
-        });
-        outcome_of(call.await?)
     }
 
     /// Makes a call within the deadline, and counts the `bytes` of each attempt as forwarded.
@@ -181,16 +135,16 @@ impl ClusterReplicas {
         });
         match timeout(self.deadline, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) => Err(ReplicaError(status.message().to_owned())),
+            Ok(Err(status)) => Err(ReplicaError::Unavailable(status.message().to_owned())),
             Err(_) => Err(self.timed_out()),
         }
     }
 
     fn timed_out(&self) -> ReplicaError {
-        ReplicaError(format!("no answer in {:?}", self.deadline))
+        ReplicaError::Unavailable(format!("no answer in {:?}", self.deadline))
     }
 }
 
 fn no_member() -> ReplicaError {
-    ReplicaError("it is no member of the cluster".to_owned())
+    ReplicaError::Unavailable("it is no member of the cluster".to_owned())
 }

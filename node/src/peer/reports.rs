@@ -20,7 +20,7 @@ use tokio::time::timeout;
 use tonic::{Response, Status};
 use ulid::Ulid;
 
-use super::client::{client_of, reads_client_of};
+use crate::client::peers::{client_of, reads_client_of};
 use crate::metrics::Metrics;
 use crate::read::TenantScope;
 use crate::read::sources::usage::BlockMeter;

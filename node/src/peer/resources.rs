@@ -10,7 +10,7 @@ use crate::read::TenantScope;
 use crate::tracking::{Question, Resources};
 
 impl Reporter {
-    /// Nodes that are down, or run an earlier release, are missing.
+    /// Nodes that are down are missing.
     pub(crate) async fn gather_resources(&self) -> BTreeMap<NodeId, Resources> {
         let all = self.gather_queries(&TenantScope::All, Question::Resources).await.reports;
         all.into_iter().filter_map(|(node, report)| Some((node, report.resources?))).collect()

@@ -10,11 +10,10 @@ use proto::record::Record;
 use proto::rpc::peer_reads_server::PeerReads;
 use proto::rpc::peer_server::Peer;
 use proto::rpc::{
-    AppendRequest, AppendResponse, BlocksResponse, EvaluateRequest, HeadSeriesRequest,
-    HeadSeriesResponse, InspectRequest, InspectResponse, LabelsRequest, LabelsResponse,
-    LocateRequest, LocateResponse, MetadataRequest, MetadataResponse, ReportRequest, RulesResponse,
-    SelectAllRequest, SelectRequest, SelectResponse, TenantsRequest, TenantsResponse,
-    UsageResponse,
+    AppendRequest, BlocksResponse, EvaluateRequest, HeadSeriesRequest, HeadSeriesResponse,
+    InspectRequest, InspectResponse, LabelsRequest, LabelsResponse, LocateRequest, LocateResponse,
+    MetadataRequest, MetadataResponse, ReportRequest, RulesResponse, SelectAllRequest,
+    SelectRequest, SelectResponse, TenantsRequest, TenantsResponse, UsageResponse,
 };
 use proto::{SampleBatch, SeriesId, TenantName};
 use storage::shards::ShardFilter;
@@ -23,23 +22,24 @@ use tokio::time::{Duration, Instant, timeout_at};
 use tonic::{Request, Response, Status};
 
 use super::reports::{Reporter, scope_of};
-use super::rpc::peer_changes_server::PeerChanges;
-use super::rpc::peer_writes_server::PeerWrites;
-use super::rpc::{
-    ChangesRequest, ChangesResponse, LastRequest, NewestRequest, NewestResponse, NewestSample,
-    ShortIds, StoreRequest, StoreResponse, Unresolved,
-};
-use super::writes::{NEWEST_AS_RECORD, append_response, decode_ids};
-use super::{changes, short};
+use super::short;
+use super::writes::{decode_ids, response_of};
 pub use crate::config::DECODED_FACTOR;
 use crate::read::distributed::{self, EvaluateStream, Evaluator};
 use crate::read::sources::LocalReplica;
+use crate::read::sources::changes;
 use crate::read::sources::restarts::Restarts;
 use crate::read::sources::versioned::unversioned;
 use crate::read::{Admission, server as read_server};
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::write::lanes::Lanes;
-use crate::write::replica::{ReplicaError, ReplicaOutcome, ReplicaReport};
+use crate::write::replica::{ReplicaError, ReplicaReport};
+use proto::rpc::peer_changes_server::PeerChanges;
+use proto::rpc::peer_writes_server::PeerWrites;
+use proto::rpc::{
+    ChangesRequest, ChangesResponse, LastRequest, NewestRequest, NewestResponse, NewestSample,
+    ShortIds, StoreRequest, StoreResponse, Unresolved,
+};
 
 /// How long after the start of a new member reads wait for its head.
 const FIRST_OPEN_MAX: Duration = Duration::from_secs(10);
@@ -169,14 +169,11 @@ impl PeerService {
         parts: &PeerParts,
         request: AppendRequest,
     ) -> Result<ReplicaReport, ReplicaError> {
-        // Nodes of earlier builds do not name the tenant: they share one part.
         let payer = TenantName::new(&request.tenant).ok();
         let (lanes, _memory) = self.admit_write(parts, &payer, request.record.len())?;
         let record = match Record::decode(&request.record) {
             Ok(Record::Samples(batch)) => {
-                // An earlier build answers its client 400 as soon as one node refuses a series.
-                let beyond_quota = request.beyond_quota || payer.is_none();
-                Record::Samples(SampleBatch { beyond_quota, ..batch })
+                Record::Samples(SampleBatch { beyond_quota: request.beyond_quota, ..batch })
             }
             Ok(record) => record,
             Err(error) => return unavailable(&error.to_string()),
@@ -200,7 +197,7 @@ impl PeerService {
         match short::restore(&record, &ids, |tenant, ids| lanes.head().guess_ids(tenant, ids)) {
             Ok(Ok(batch)) => {
                 let batch = SampleBatch { beyond_quota: request.beyond_quota, ..batch };
-                Ok(self.store_under_lease(lanes, Record::Samples(batch)).await.into())
+                Ok(response_of(self.store_under_lease(lanes, Record::Samples(batch)).await))
             }
             Ok(Err(lack)) => Ok(lacking(self.unfinished.keep(&record, &ids, lack))),
             Err(error) => unavailable(&error.to_string()),
@@ -221,7 +218,7 @@ impl PeerService {
 }
 
 fn unavailable<T>(reason: &str) -> Result<T, ReplicaError> {
-    Err(ReplicaError(reason.to_owned()))
+    Err(ReplicaError::Unavailable(reason.to_owned()))
 }
 
 #[tonic::async_trait]
@@ -235,10 +232,10 @@ impl PeerWrites for PeerService {
         self.check(request.header.as_ref())?;
         let parts = self.parts()?;
         let Some(ids) = short_ids else {
-            return Ok(Response::new(self.store_record(parts, request).await.into()));
+            return Ok(Response::new(response_of(self.store_record(parts, request).await)));
         };
         let stored = self.store_short(parts, request, short_record, ids).await;
-        Ok(Response::new(stored.unwrap_or_else(|error| Err(error).into())))
+        Ok(Response::new(stored.unwrap_or_else(|error| response_of(Err(error)))))
     }
 
     async fn newest(
@@ -248,7 +245,7 @@ impl PeerWrites for PeerService {
         let NewestRequest { header, tenant, ids } = request.into_inner();
         self.check(header.as_ref())?;
         let found = self.look_up(self.parts()?, &tenant, &ids, Lanes::newest);
-        let found = found.map_err(|ReplicaError(why)| Status::unavailable(why))?.into_iter();
+        let found = found.map_err(|why| Status::unavailable(why.to_string()))?.into_iter();
         let samples = found.map(|(series, timestamp_ms)| NewestSample { series, timestamp_ms });
         Ok(Response::new(NewestResponse { samples: samples.collect() }))
     }
@@ -334,23 +331,6 @@ impl PeerChanges for PeerService {
 #[tonic::async_trait]
 impl Peer for PeerService {
     type SelectStream = SelectStream;
-
-    /// Nodes call this before version 9 of the cluster state, and `PeerWrites` afterwards.
-    async fn append(
-        &self,
-        request: Request<AppendRequest>,
-    ) -> Result<Response<AppendResponse>, Status> {
-        let request = request.into_inner();
-        self.check(request.header.as_ref())?;
-        let parts = self.parts()?;
-        let result = match request.record.strip_prefix(&NEWEST_AS_RECORD) {
-            Some(ids) => self
-                .look_up(parts, &request.tenant, ids, Lanes::newest)
-                .map(|conflicts| ReplicaOutcome { conflicts, ..ReplicaOutcome::default() }),
-            None => self.store_record(parts, request).await.map(ReplicaOutcome::from),
-        };
-        Ok(Response::new(append_response(result)))
-    }
 
     async fn select(
         &self,

@@ -11,8 +11,8 @@ use proto::record::{RecordError, ShortRecord};
 use proto::{SampleBatch, SeriesId, TenantName};
 use storage::head::ShortId;
 
-use super::rpc::{ShortIds, Unresolved, WholeId};
 use super::writes::encode_ids;
+use proto::rpc::{ShortIds, Unresolved, WholeId};
 
 /// A full record has at least this much for each series. A longer short one might be no gain, as it
 /// is not compressed.

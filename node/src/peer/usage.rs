@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use proto::rpc::{InspectRequest, InspectResponse};
 
-use super::client::reads_client_of;
 use super::reports::Reporter;
+use crate::client::peers::reads_client_of;
 use crate::read::sources::usage::{UsageQuestion, UsageSums};
 use crate::read::{Admission, QuerySlot, ReadError, TenantScope};
 

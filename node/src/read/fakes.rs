@@ -20,13 +20,18 @@ use storage::{Chunk, PackedSeries, Selection, SeriesChunks, StorageError};
 use tokio::time::Instant;
 use ulid::Ulid;
 
+use bytes::Bytes;
+use proto::rpc::{HeadPage, HeadPosition};
+use storage::shards::ShardFilter;
+
 use super::context::{
     Budget, ChangeToken, Completeness, FamilyMetadata, LabelRules, LocalReplica, LocalSeries,
-    NodeChanges, Notice, PartialResponse, QuerySlot, ReadContext, ReadError, ReadView,
-    ReaderRequest, RemoteReplicas, RingReplicas, Sources, TenantScope, TenantView, TimeRange,
-    Views,
+    MetadataPage, MetadataSelection, NodeChanges, Notice, PartialResponse, QuerySlot, ReadContext,
+    ReadError, ReadView, ReaderRequest, RemoteReplicas, RingReplicas, Sources, TenantScope,
+    TenantView, TimeRange, Views,
 };
 use super::select::Pipeline;
+use super::sources::convert::{completeness_in, completeness_out};
 
 /// One node's series.
 #[derive(Clone, Default)]
@@ -109,6 +114,26 @@ impl FakeReplica {
     }
 }
 
+impl FakeReplica {
+    /// Each metric is a gauge whose help is its tenant's name.
+    fn metadata(&self, tenants: &[Matcher]) -> Result<Vec<FamilyMetadata>, StorageError> {
+        Ok(self
+            .series
+            .iter()
+            .filter(|s| tenants.iter().all(|m| m.matches(s.tenant.as_str())))
+            .map(|series| FamilyMetadata {
+                tenant: series.tenant.clone(),
+                entry: MetadataEntry {
+                    family: series.labels.metric_name().to_owned(),
+                    metric_type: MetricType::Gauge,
+                    help: series.tenant.to_string(),
+                    unit: String::new(),
+                },
+            })
+            .collect())
+    }
+}
+
 impl LocalReplica for FakeReplica {
     fn external_labels(&self) -> BTreeMap<String, String> {
         self.external_labels.clone()
@@ -149,24 +174,6 @@ impl LocalReplica for FakeReplica {
         Ok(values.map(str::to_owned).collect())
     }
 
-    /// Each metric is a gauge whose help is its tenant's name.
-    fn metadata(&self, tenants: &[Matcher]) -> Result<Vec<FamilyMetadata>, StorageError> {
-        Ok(self
-            .series
-            .iter()
-            .filter(|s| tenants.iter().all(|m| m.matches(s.tenant.as_str())))
-            .map(|series| FamilyMetadata {
-                tenant: series.tenant.clone(),
-                entry: MetadataEntry {
-                    family: series.labels.metric_name().to_owned(),
-                    metric_type: MetricType::Gauge,
-                    help: series.tenant.to_string(),
-                    unit: String::new(),
-                },
-            })
-            .collect())
-    }
-
     fn tenant_stats(&self) -> Result<Vec<TenantStats>, StorageError> {
         let mut tenants: BTreeMap<TenantName, u64> = BTreeMap::new();
         self.series.iter().for_each(|s| *tenants.entry(s.tenant.clone()).or_default() += 1);
@@ -179,7 +186,8 @@ impl LocalReplica for FakeReplica {
     fn completeness(&self, _times: TimeRange) -> Completeness {
         let completeness =
             self.partial.clone().map_or_else(Completeness::complete, Completeness::partial);
-        Completeness { kept_since_ms: self.kept_since_ms, ..completeness }
+        let completeness = Completeness { kept_since_ms: self.kept_since_ms, ..completeness };
+        completeness_in(Some(completeness_out(completeness)))
     }
 
     fn changes(&self, selection: &Selection, since: Option<ChangeToken>) -> Option<NodeChanges> {
@@ -196,6 +204,32 @@ impl LocalReplica for FakeReplica {
 
     fn workers(&self) -> Workers {
         Workers::one()
+    }
+
+    fn select_shards(
+        &self,
+        selection: &Selection,
+        filter: &ShardFilter,
+    ) -> Result<LocalSeries, StorageError> {
+        let mut found = self.select(selection)?;
+        found.series.iter_mut().for_each(|packed| packed.retain_shards(filter));
+        Ok(found)
+    }
+
+    fn metadata_page(&self, selection: &MetadataSelection) -> Result<MetadataPage, StorageError> {
+        let families = self.metadata(&selection.tenants)?;
+        if let Some(budget) = &selection.budget {
+            budget.take(families.iter().map(FamilyMetadata::bytes).sum())?;
+        }
+        Ok(MetadataPage { families, has_more: false })
+    }
+
+    fn head_page(
+        &self,
+        _tenants: &[Matcher],
+        _from: &HeadPosition,
+    ) -> Result<HeadPage, StorageError> {
+        Err(StorageError::Invalid("a fake has no head".to_owned()))
     }
 }
 
@@ -249,13 +283,27 @@ impl RemoteReplicas for FakeRemotes {
         Ok((replica.changes(selection, since), replica.completeness(TimeRange::ALWAYS)))
     }
 
-    async fn metadata(
+    async fn metadata_page(
         &self,
         node: NodeId,
-        tenants: &[Matcher],
-    ) -> Result<(Vec<FamilyMetadata>, Completeness), ReadError> {
+        selection: &MetadataSelection,
+    ) -> Result<(MetadataPage, Completeness), ReadError> {
         let replica = self.replica(node).await?;
-        Ok((replica.metadata(tenants)?, replica.completeness(TimeRange::ALWAYS)))
+        Ok((replica.metadata_page(selection)?, replica.completeness(TimeRange::ALWAYS)))
+    }
+
+    fn restarted_ms(&self, _node: NodeId) -> i64 {
+        i64::MIN
+    }
+
+    async fn head_page(
+        &self,
+        _node: NodeId,
+        _tenants: &[Matcher],
+        _from: HeadPosition,
+        _slot: &QuerySlot,
+    ) -> Result<(Bytes, Completeness), ReadError> {
+        Err(ReadError::Unavailable("a fake has no head".to_owned()))
     }
 }
 
@@ -266,13 +314,12 @@ pub struct FakeViews {
     pub tombstones: TenantTombstones,
     /// A ring that has nothing of the selected tenants.
     pub empty_ring: Option<&'static str>,
-    pub stores_exemplars: bool,
 }
 
 impl FakeViews {
     pub fn of(view: ReadView) -> FakeViews {
         let (state, tombstones) = Default::default();
-        FakeViews { view, state, tombstones, empty_ring: None, stores_exemplars: true }
+        FakeViews { view, state, tombstones, empty_ring: None }
     }
 
     pub fn with_state(view: ReadView, state: Arc<ClusterState>) -> FakeViews {
@@ -308,10 +355,6 @@ impl Views for FakeViews {
 
     fn corrected_ms(&self, _: &TenantName, _: TimeRange) -> Option<i64> {
         None
-    }
-
-    fn stores_exemplars(&self) -> bool {
-        self.stores_exemplars
     }
 
     fn has_bucket(&self) -> bool {

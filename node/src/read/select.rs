@@ -37,7 +37,6 @@ use super::sources::endpoints::Reachable;
 
 // These reads return no samples, so they need only some of the stages.
 pub(crate) use super::fetch::labels::stored_selections;
-pub(crate) use super::fetch::replicas::asking::notices_of_state;
 pub(crate) use super::fetch::replicas::changes::{Survey, Tokens, survey};
 pub(crate) use super::fetch::replicas::heads::read_heads;
 pub(crate) use super::fetch::replicas::locating::{Located, Locations, locate};

@@ -1,6 +1,7 @@
 //! The sources of a read: this node, its peers, the bucket and other stores; and the hashrings that
 //! say which nodes must respond.
 
+pub(crate) mod changes;
 pub(crate) mod convert;
 pub(crate) mod endpoints;
 mod head_pages;

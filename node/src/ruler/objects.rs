@@ -115,7 +115,7 @@ impl Ruler {
 
     fn duty(&self) -> Duty {
         let state = self.cluster.state();
-        if !state.keeps_rules() || (self.kubernetes.is_none() && !has_groups(&state)) {
+        if !state.is_supported() || (self.kubernetes.is_none() && !has_groups(&state)) {
             return Duty::None;
         }
         let live = self.cluster.lease().live();

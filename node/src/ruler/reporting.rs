@@ -32,7 +32,7 @@ impl Ruler {
             let files = self.env.rule_files.current();
             let checksum = files.as_ref().map(|files| files.checksum);
             let mut files_error = self.env.rule_files.error();
-            if let Some(now_ms) = self.now_ms().filter(|_| state.keeps_rules()) {
+            if let Some(now_ms) = self.now_ms().filter(|_| state.is_supported()) {
                 self.metrics.show_groups_behind(self.groups_behind(&state, now_ms));
                 self.report(&state, was_ready, checksum).await;
                 let seen = Some((self.cluster.applied(), checksum));

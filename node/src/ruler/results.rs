@@ -134,7 +134,7 @@ impl<'a> Results<'a> {
             let time_ms = self.time_ms;
             let written =
                 self.ingester()?.write(tenant, |builder| fill(builder, part, time_ms)).await;
-            if matches!(written, Err(WriteError::TooLarge(_))) && part.len() > 1 {
+            if matches!(written, Err(WriteError::TooLarge { .. })) && part.len() > 1 {
                 size = part.len() / 2;
                 continue;
             }
@@ -216,7 +216,7 @@ impl<'a> Results<'a> {
 fn loss(written: Result<WriteOutcome, WriteError>) -> Result<Option<String>, Obstacle> {
     match written {
         Ok(outcome) => Ok(outcome.rejections.loss().map(str::to_owned)),
-        Err(WriteError::Invalid(why) | WriteError::TooLarge(why)) => Ok(Some(why)),
+        Err(WriteError::Invalid(why) | WriteError::TooLarge { text: why, .. }) => Ok(Some(why)),
         Err(
             error @ (WriteError::SlowBody | WriteError::BrokenBody(_) | WriteError::Unavailable(_)),
         ) => Err(Obstacle(error.to_string())),

@@ -22,7 +22,7 @@ const NEVER: &str = "0001-01-01T00:00:00Z";
 
 type Texts = BTreeMap<String, String>;
 
-/// Between nodes, an entry without a name carries only a warning. Older nodes drop such entries.
+/// Between nodes, an entry without a name carries only a warning.
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub(crate) struct GroupStatus {

@@ -13,8 +13,6 @@ use tokio::task::JoinSet;
 use super::{Edges, Start};
 use crate::actors::Services;
 use crate::metrics::Metrics;
-use crate::peer::changes;
-use crate::peer::client::{client_of, reads_client_of};
 use crate::read::distributed::{Evaluator, LastOutcomes, PartSender};
 use crate::read::local::StorageReplica;
 use crate::read::peers::PeerReplicas;
@@ -114,7 +112,6 @@ impl Start {
             let tables = Tables::default();
             querier.distributor = Some(Arc::new(PartSender {
                 cluster: edges.cluster.clone(),
-                client: reads_client_of,
                 restarts: edges.restarts.clone(),
                 owners: Box::new(move |state, tenant| tables.owners(state, tenant)),
                 metrics: self.metrics.clone(),
@@ -147,12 +144,11 @@ impl Start {
     }
 
     fn sources(&self, edges: &Edges) -> Sources {
-        let cluster = edges.cluster.clone();
-        let remote = PeerReplicas::new(
-            move |node| client_of(&cluster, node),
-            edges.cluster.clone(),
-            edges.blocking.clone(),
-        );
+        let remote = PeerReplicas {
+            restarts: edges.restarts.clone(),
+            cluster: edges.cluster.clone(),
+            blocking: edges.blocking.clone(),
+        };
         // Whoever answers queries reads the bucket, whatever its roles: without it an answer
         // could not be complete.
         let bucket = edges.blocks.shipping().map(|shipping| -> Arc<dyn BucketReader> {
@@ -162,10 +158,9 @@ impl Start {
             let stored = StoredBlocks::new(index, stale, self.env.threads.polling());
             Arc::new(stored.knowing(shipping.clone()))
         });
-        let remote = remote.joining(reads_client_of).asking(changes::ask);
         Sources {
             local: edges.replica.clone(),
-            remote: Arc::new(remote.knowing(edges.restarts.clone())),
+            remote: Arc::new(remote),
             bucket,
             bucket_until_ms: Arc::new(AtomicI64::new(i64::MIN)),
             views: Arc::new(ClusterViews(edges.cluster.clone())),

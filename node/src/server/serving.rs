@@ -187,9 +187,7 @@ pub trait HttpListener: Send + Sync {
     /// Its address, with the actual port.
     fn address(&self) -> SocketAddr;
     /// Whether new connections have to wait, for lack of file descriptors.
-    fn is_full(&self) -> bool {
-        false
-    }
+    fn is_full(&self) -> bool;
     /// Starts an app.
     fn serve(&self, app: HttpApp) -> Result<Box<dyn HttpServing>, NodeError>;
 }

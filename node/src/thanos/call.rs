@@ -200,7 +200,7 @@ pub(super) fn failed(error: impl Into<QuerierError>) -> Status {
         QuerierError::Canceled(_) | QuerierError::Read(ReadError::Canceled) => {
             Status::cancelled(text)
         }
-        QuerierError::Read(ReadError::Damaged(_))
+        QuerierError::Read(ReadError::Damaged(_) | ReadError::SeriesMayMerge)
         | QuerierError::Engine(_)
         | QuerierError::Panicked => Status::internal(text),
     }

@@ -12,10 +12,10 @@ use storage::chunk::{
 use storage::{Chunk, ChunkView};
 
 use super::call::limit_of;
-use super::rpc::SeriesRequest;
 use crate::read::ReadError;
 use crate::read::export::wire::{MESSAGE_BYTES, by_message, put_labels};
 use crate::read::export::{ChunkForm, Export, ExportedSeries};
+use proto::thanos::SeriesRequest;
 
 /// The parts of a downsampled chunk.
 const PARTS: [Aggr; 5] = [Aggr::Count, Aggr::Sum, Aggr::Min, Aggr::Max, Aggr::Counter];

@@ -14,13 +14,13 @@ use tonic::{Request, Response, Status};
 
 use super::StoreApi;
 use super::call::{Messages, compile, failed, limit_of, reach_of, respond, send};
-use super::rpc::InfoResponse;
-use super::rpc::info_server::Info;
 use crate::read::cardinality::{Cardinality, Count};
 use crate::read::names::Found;
 use crate::read::sources::TimeRange;
 use crate::read::sources::endpoints::{CLUSTER_KEY, TENANT_LABEL_KEY, VIA_LABEL};
 use crate::read::{Budget, EndpointReach, ReadError, SeriesExemplars, selectors_of};
+use proto::thanos::info::InfoResponse;
+use proto::thanos::info::info_server::Info;
 
 /// Metric families in one message.
 const MESSAGE_FAMILIES_MAX: usize = 1000;

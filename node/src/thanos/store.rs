@@ -17,14 +17,14 @@ use super::StoreApi;
 use super::call::{
     Messages, compile, failed, limit_of, reach_of, refused, replica_labels, respond, send,
 };
-use super::rpc::SeriesRequest;
-use super::rpc::store_server::Store;
 use super::series::SeriesWriter;
 use crate::read::RunningQuery;
 use crate::read::export::ExportRequest;
 use crate::read::names::Found;
 use crate::read::sources::TimeRange;
 use crate::read::sources::endpoints::VIA_LABEL;
+use proto::thanos::SeriesRequest;
+use proto::thanos::store_server::Store;
 
 impl StoreApi {
     /// Thanos may match on a label that this store announces, but no series has such a label.

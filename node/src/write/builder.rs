@@ -15,7 +15,6 @@ use super::request::{
     AcceptedTime, LabelSpans, METADATA_ENTRIES_MAX, METADATA_ENTRY_BYTES_MAX, REQUEST_SERIES_MAX,
     Request, SeriesRules,
 };
-use crate::codes::Code;
 use crate::tenants::fair_budget::Held;
 use crate::tenants::limits::{LabelLimits, TenantLimits};
 use crate::tenants::pair_settings::why_elected;
@@ -242,7 +241,7 @@ impl<'a> RequestBuilder<'a> {
 
     #[inline]
     fn check_series(&self) -> Result<(), WriteError> {
-        check_count("series", self.request.series() + 1, REQUEST_SERIES_MAX, "a fixed limit")
+        check_count("series", self.request.series() + 1, REQUEST_SERIES_MAX, None)
     }
 
     #[inline]
@@ -300,7 +299,7 @@ impl<'a> RequestBuilder<'a> {
         self.check_body(own_max)?;
         let limit = self.ingester.decoded_bytes_max;
         if total > limit {
-            return Err(WriteError::TooLarge(format!(
+            return Err(WriteError::too_large(format!(
                 "the body has {total} bytes decompressed; at most {limit} are allowed \
                  (--receive.decoded-bytes-max)"
             )));
@@ -310,7 +309,7 @@ impl<'a> RequestBuilder<'a> {
     }
 
     pub(super) fn check_body(&self, bytes_max: usize) -> Result<(), WriteError> {
-        check_count("bytes decompressed", self.body_bytes, bytes_max, Code::SizeBytesLimit.name())
+        check_count("bytes decompressed", self.body_bytes, bytes_max, Some("size_bytes_limit"))
     }
 
     /// Decompresses a body with zstd, and charges it. Later passes get that of the first one.
@@ -339,7 +338,7 @@ impl<'a> RequestBuilder<'a> {
     fn hold(&mut self, ahead: usize) -> Result<(), WriteError> {
         let limit = self.ingester.decoded_bytes_max;
         if self.decoded_bytes > limit {
-            return Err(WriteError::TooLarge(format!(
+            return Err(WriteError::too_large(format!(
                 "the request has over {limit} bytes with its labels and histograms written out \
                  (--receive.decoded-bytes-max)"
             )));
@@ -365,10 +364,10 @@ impl<'a> RequestBuilder<'a> {
 }
 
 fn check_size(request: &Request, limits: &TenantLimits) -> Result<(), WriteError> {
-    check_count("series", request.series(), limits.request_series_max, Code::SeriesLimit.name())?;
-    check_count("histograms", request.histograms(), REQUEST_SERIES_MAX, "a fixed limit")?;
+    check_count("series", request.series(), limits.request_series_max, Some("series_limit"))?;
+    check_count("histograms", request.histograms(), REQUEST_SERIES_MAX, None)?;
     let samples = request.sent().samples as usize;
-    check_count("samples", samples, limits.request_samples_max, Code::SamplesLimit.name())
+    check_count("samples", samples, limits.request_samples_max, Some("samples_limit"))
 }
 
 #[inline]
@@ -376,21 +375,12 @@ pub(super) fn check_count(
     what: &str,
     found: usize,
     max: usize,
-    limit: &str,
+    key: Option<&'static str>,
 ) -> Result<(), WriteError> {
     if found <= max {
         return Ok(());
     }
-    Err(WriteError::TooLarge(format!(
-        "the request has {found} {what}; at most {max} are allowed ({limit})"
-    )))
-}
-
-#[cfg(test)]
-mod tests {
-    /// Releases promise it, and a private field can take it away.
-    const _: () = {
-        const fn is_shared<T: Send + Sync>() {}
-        is_shared::<super::RequestBuilder<'_>>();
-    };
+    let limit = key.unwrap_or("a fixed limit");
+    let text = format!("the request has {found} {what}; at most {max} are allowed ({limit})");
+    Err(WriteError::TooLarge { key, text })
 }

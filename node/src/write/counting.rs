@@ -3,17 +3,10 @@
 use proto::TenantName;
 
 use super::WriteError;
-use super::outcome::{LeftOut, Rejected, Unavailable, WriteOutcome};
-use super::replica::{ReplicaError, ReplicaOutcome};
-use crate::codes::Code;
+use super::outcome::{LeftOut, Rejected, WriteOutcome};
 use crate::metrics::{KindLabels, Metrics, Reason, ResultLabels};
 
 impl Metrics {
-    /// Counts what a replica answered.
-    pub fn count_replication(&self, answer: &Result<ReplicaOutcome, ReplicaError>) {
-        self.count_copy(answer.is_ok());
-    }
-
     /// Counts a record that was sent to a replica.
     pub(crate) fn count_copy(&self, is_durable: bool) {
         let result = if is_durable { "durable" } else { "unavailable" };
@@ -64,23 +57,9 @@ impl Metrics {
 pub(super) fn reason_of(error: &WriteError) -> Reason {
     match error {
         WriteError::Invalid(_) => Reason::Dropped("invalid_request"),
-        WriteError::TooLarge(text) => {
-            let limits = [Code::SizeBytesLimit, Code::SeriesLimit, Code::SamplesLimit];
-            let limit = limits.into_iter().find(|limit| limit.is_in(text));
-            Reason::Dropped(limit.map_or("too_large", Code::name))
-        }
+        WriteError::TooLarge { key, .. } => Reason::Dropped(key.unwrap_or("too_large")),
         WriteError::SlowBody => Reason::Retried("slow_body"),
         WriteError::BrokenBody(_) => Reason::Retried("broken_body"),
-        WriteError::Unavailable(why) => {
-            Reason::Retried(why.lasting_reason().unwrap_or(match why {
-                Unavailable::TooFast { .. } => "ingestion_rate",
-                Unavailable::ShareTooSmall(_) => "head_series_limit",
-                Unavailable::HeadFull { .. } => "head_full",
-                Unavailable::Overloaded(_) => "overloaded",
-                Unavailable::TooFewNodes { .. } | Unavailable::Exhausted { .. } => "too_few_nodes",
-                Unavailable::Deadline { .. } => "timeout",
-                Unavailable::NoLease | Unavailable::NotReady(_) => "not_ready",
-            }))
-        }
+        WriteError::Unavailable(why) => Reason::Retried(why.reason()),
     }
 }

@@ -15,7 +15,7 @@ use super::builder::{Built, RequestBuilder};
 use super::membership::ClusterRouting;
 use super::metadata::SentMetadata;
 use super::outcome::{Unavailable, WriteOutcome};
-use super::request::{AcceptedTime, Deferred, Request, SeriesRules};
+use super::request::{AcceptedTime, Request, SeriesRules};
 use super::router::Router;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
@@ -65,8 +65,12 @@ pub enum WriteError {
     #[error("{0}")]
     Invalid(String),
     /// The request is over a limit, which the text names. The sender must split it.
-    #[error("{0}")]
-    TooLarge(String),
+    #[error("{text}")]
+    TooLarge {
+        /// The limit's key, if it is in the limits file.
+        key: Option<&'static str>,
+        text: String,
+    },
     /// The body came too slowly. The sender should retry.
     #[error("the body did not arrive within {} s", BODY_DEADLINE.as_secs())]
     SlowBody,
@@ -76,6 +80,13 @@ pub enum WriteError {
     /// The sender should retry.
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
+}
+
+impl WriteError {
+    /// For a limit that is not in the limits file.
+    pub(super) fn too_large(text: String) -> WriteError {
+        WriteError::TooLarge { key: None, text }
+    }
 }
 
 impl Ingester {
@@ -193,7 +204,6 @@ impl Ingester {
             accepted,
             limits: &limits,
             adds_zeros: limits.start_timestamps.unwrap_or(self.adds_start_zeros),
-            is_updated: self.routing.stores_histograms(),
             needs_keys: self.routing.needs_keys(),
             histogram_bytes_max: self.decoded_bytes_max,
         };
@@ -219,7 +229,6 @@ impl Ingester {
     async fn store(&self, built: Built) -> Result<WriteOutcome, WriteError> {
         let Built { request, permit, metadata } = built;
         let tenant = &request.tenant.clone();
-        let Deferred { histograms, exemplars } = request.deferred;
         let dropped = request.dropped;
         let expects_conflicts = request.expects_conflicts;
         let written = self.router.write(request, permit).await;
@@ -229,11 +238,6 @@ impl Ingester {
             && let Some(why) = self.routing.why_time_is_uncertain()
         {
             return Err(Unavailable::NotReady(format!("{why}. By that time, {sample}")).into());
-        }
-        if histograms + exemplars > 0 {
-            let why = "native histograms and exemplars are stored once all nodes of the cluster \
-                       are updated; the floats of this request are durable";
-            return Err(Unavailable::NotReady(why.to_owned()).into());
         }
         if expects_conflicts {
             written.rejections.forget_conflicts();
@@ -312,5 +316,5 @@ fn no_room() -> WriteError {
 }
 
 fn over_limit(limit: usize) -> WriteError {
-    WriteError::TooLarge(format!("the body is over {limit} bytes (--receive.request-bytes-max)"))
+    WriteError::too_large(format!("the body is over {limit} bytes (--receive.request-bytes-max)"))
 }

@@ -15,7 +15,7 @@ use proto::{NodeId, SampleBatch, SeriesId, TenantName};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::replica::{ReplicaError, ReplicaOutcome, ReplicaReport, Replicas};
+use super::replica::{ReplicaError, ReplicaReport, Replicas};
 
 /// Calls under way for one peer and tenant. With two, one can travel while the other is synced.
 const CALLS_MAX: usize = 2;
@@ -44,7 +44,6 @@ struct Queue {
 }
 
 struct Waiting {
-    ring: String,
     batch: SampleBatch,
     reply: oneshot::Sender<Reply>,
 }
@@ -68,20 +67,11 @@ fn is_joinable(batch: &SampleBatch) -> bool {
 
 #[async_trait]
 impl Replicas for Joining {
-    async fn append(
-        &self,
-        node: NodeId,
-        ring: &str,
-        record: Record,
-    ) -> Result<ReplicaOutcome, ReplicaError> {
-        self.store(node, ring, record).await.map(ReplicaOutcome::from)
-    }
-
-    async fn store(&self, node: NodeId, ring: &str, record: Record) -> Reply {
+    async fn store(&self, node: NodeId, record: Record) -> Reply {
         let shared = &self.0;
         let batch = match record {
             Record::Samples(batch) if node != shared.own && is_joinable(&batch) => batch,
-            other => return shared.replicas.store(node, ring, other).await,
+            other => return shared.replicas.store(node, other).await,
         };
         let key = (node, batch.tenant.clone());
         let queued = {
@@ -92,17 +82,17 @@ impl Replicas for Joining {
                 Err(batch)
             } else {
                 let (reply, replied) = oneshot::channel();
-                queue.waiting.push_back(Waiting { ring: ring.to_owned(), batch, reply });
+                queue.waiting.push_back(Waiting { batch, reply });
                 Ok(replied)
             }
         };
         match queued {
-            Ok(replied) => {
-                replied.await.unwrap_or_else(|_| Err(ReplicaError("this node stops".to_owned())))
-            }
+            Ok(replied) => replied
+                .await
+                .unwrap_or_else(|_| Err(ReplicaError::Unavailable("this node stops".to_owned()))),
             Err(batch) => {
                 let _turn = Turn { shared: shared.clone(), key };
-                shared.replicas.store(node, ring, Record::Samples(batch)).await
+                shared.replicas.store(node, Record::Samples(batch)).await
             }
         }
     }
@@ -110,11 +100,10 @@ impl Replicas for Joining {
     async fn newest(
         &self,
         node: NodeId,
-        ring: &str,
         tenant: &TenantName,
         ids: &[SeriesId],
     ) -> Result<Vec<(u32, i64)>, ReplicaError> {
-        self.0.replicas.newest(node, ring, tenant, ids).await
+        self.0.replicas.newest(node, tenant, ids).await
     }
 }
 
@@ -126,9 +115,7 @@ impl Queue {
         let mut samples = 0;
         let fitting = self.waiting.iter().take_while(|next| {
             samples += next.batch.samples();
-            samples <= JOINED_SAMPLES_MAX
-                && next.ring == first.ring
-                && next.batch.epoch == first.batch.epoch
+            samples <= JOINED_SAMPLES_MAX && next.batch.epoch == first.batch.epoch
         });
         let count = fitting.count();
         self.waiting.drain(..count).collect()
@@ -157,7 +144,6 @@ impl Drop for Turn {
 impl Turn {
     async fn send(self, mut parts: Vec<Waiting>) {
         let Some(first) = parts.first() else { return };
-        let ring = first.ring.clone();
         let mut joined = SampleBatch::new(first.batch.tenant.clone(), first.batch.epoch);
         joined.reserve(parts.iter().map(|part| part.batch.series()).sum());
         for Waiting { batch, .. } in &parts {
@@ -166,7 +152,7 @@ impl Turn {
             joined.timestamps.extend_from_slice(&batch.timestamps);
             joined.values.extend_from_slice(&batch.values);
         }
-        let call = self.shared.replicas.store(self.key.0, &ring, Record::Samples(joined));
+        let call = self.shared.replicas.store(self.key.0, Record::Samples(joined));
         let result = tokio::select! {
             biased;
             result = call => result,
@@ -205,18 +191,22 @@ mod tests {
 
     #[async_trait]
     impl Replicas for Peer {
-        async fn append(
-            &self,
-            _: NodeId,
-            _: &str,
-            record: Record,
-        ) -> Result<ReplicaOutcome, ReplicaError> {
+        async fn store(&self, _: NodeId, record: Record) -> Result<ReplicaReport, ReplicaError> {
             let Record::Samples(batch) = record else { unreachable!("the tests send samples") };
             self.0.lock().push(batch.ids.iter().map(|id| id.0).collect());
             sleep(Duration::from_secs(1)).await;
             let odd = (0..).zip(&batch.ids).filter(|(_, id)| id.0 % 2 == 1);
             let unknown = odd.map(|(index, _)| index).collect();
-            Ok(ReplicaOutcome { unknown, ..ReplicaOutcome::default() })
+            Ok(ReplicaReport { unknown, ..ReplicaReport::default() })
+        }
+
+        async fn newest(
+            &self,
+            _: NodeId,
+            _: &TenantName,
+            _: &[SeriesId],
+        ) -> Result<Vec<(u32, i64)>, ReplicaError> {
+            Ok(Vec::new())
         }
     }
 
@@ -228,7 +218,7 @@ mod tests {
     async fn unknown(joining: &Joining, tenant: &str, ids: &[u128]) -> Vec<u32> {
         let mut batch = SampleBatch::new(TenantName::new(tenant).unwrap(), Epoch(1));
         ids.iter().for_each(|id| batch.push_columns(SeriesId(*id), &[5], &[1.0]));
-        joining.append(NodeId(2), "default", Record::Samples(batch)).await.unwrap().unknown
+        joining.store(NodeId(2), Record::Samples(batch)).await.unwrap().unknown
     }
 
     #[tokio::test(start_paused = true)]

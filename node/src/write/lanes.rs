@@ -11,10 +11,10 @@ use journal::Position;
 use proto::record::Record;
 use proto::{SampleBatch, SeriesId, TenantName};
 use storage::StorageError;
-use storage::head::{AppendReport, Head};
+use storage::head::{Appended, Head};
 use tokio::sync::{mpsc, oneshot};
 
-use super::replica::{ReplicaError, ReplicaOutcome, ReplicaReport};
+use super::replica::{ReplicaError, ReplicaReport};
 use crate::codes::Code;
 use crate::tenants::fair_budget::{FairBudget, Held};
 use crate::tenants::limits_file::Limits;
@@ -27,7 +27,7 @@ pub struct Job {
     tenant: TenantName,
     /// Partitions and their batches.
     batches: Vec<(usize, SampleBatch)>,
-    reply: oneshot::Sender<Vec<Result<AppendReport, StorageError>>>,
+    reply: oneshot::Sender<Vec<Result<Appended, StorageError>>>,
     /// The request's part of [`REQUESTS_MAX`]: freed when its last job is done.
     _slot: Arc<Held>,
 }
@@ -36,7 +36,7 @@ pub struct Job {
 struct Pending {
     /// For each batch of the job, the indexes of its series in the request.
     series: Vec<Vec<u32>>,
-    reply: oneshot::Receiver<Vec<Result<AppendReport, StorageError>>>,
+    reply: oneshot::Receiver<Vec<Result<Appended, StorageError>>>,
 }
 
 /// The reading end of a lane.
@@ -67,11 +67,6 @@ impl Lanes {
     }
 
     /// Makes a record durable in this node's head.
-    pub async fn append(&self, record: Record) -> Result<ReplicaOutcome, ReplicaError> {
-        self.store(record).await.map(ReplicaOutcome::from)
-    }
-
-    /// Like [`Lanes::append`], but with the whole report.
     pub(crate) async fn store(&self, record: Record) -> Result<ReplicaReport, ReplicaError> {
         match record {
             Record::Samples(batch) => {
@@ -82,7 +77,7 @@ impl Lanes {
             Record::Metadata(batch) => {
                 let appended = self.head.append_metadata(&batch)?;
                 self.wait_durable(appended.position).await?;
-                Ok(ReplicaOutcome { refused: appended.refused, ..ReplicaOutcome::default() }.into())
+                Ok(ReplicaReport { refused: appended.refused, ..ReplicaReport::default() })
             }
             Record::Exemplars(batch) => {
                 self.wait_durable(self.head.append_exemplars(batch)?).await?;
@@ -109,15 +104,14 @@ impl Lanes {
         if batch.labels.is_empty() || self.head.has_room_for_tenant(&batch.tenant, tenants_max) {
             return Ok(());
         }
-        // Version 0.5 looks for the last two words too.
         let text = format!("it has series of {tenants_max} tenants already");
-        Err(ReplicaError(Code::MaxTenants.tag(text)))
+        Err(ReplicaError::TooManyTenants(Code::MaxTenants.tag(text)))
     }
 
     /// Sends each lane its part of a batch.
     fn send(&self, batch: &SampleBatch) -> Result<Vec<Pending>, ReplicaError> {
         let slot = self.slots.try_take(&Some(batch.tenant.clone()), 1).ok_or_else(|| {
-            ReplicaError("too many writes of this tenant wait for its head".to_owned())
+            ReplicaError::Unavailable("too many writes of this tenant wait for its head".to_owned())
         })?;
         let slot = Arc::new(slot);
         let mut batches: Vec<Vec<(usize, SampleBatch)>> = vec![Vec::new(); self.senders.len()];
@@ -149,7 +143,7 @@ impl Lanes {
             let results = job.reply.await.map_err(|_| closed())?;
             for (stored, series) in results.into_iter().zip(job.series) {
                 let stored = stored?;
-                position = position.max(Some(stored.appended.position));
+                position = position.max(Some(stored.position));
                 report.add(&stored.into(), &series)?;
             }
         }
@@ -159,7 +153,7 @@ impl Lanes {
         if let Some(position) = position {
             self.wait_durable(position).await?;
         }
-        report.outcome.unknown.sort_unstable();
+        report.unknown.sort_unstable();
         Ok(report)
     }
 
@@ -169,7 +163,7 @@ impl Lanes {
 }
 
 fn closed() -> ReplicaError {
-    ReplicaError("the lane of a head partition is closed".to_owned())
+    ReplicaError::Unavailable("the lane of a head partition is closed".to_owned())
 }
 
 fn lane() -> (mpsc::UnboundedSender<Job>, LaneReader) {
@@ -210,7 +204,7 @@ impl LaneReader {
 pub async fn run_lane(head: &Head, reader: &mut LaneReader) {
     while let Some(job) = reader.next().await {
         let results =
-            job.batches.iter().map(|(partition, batch)| head.store(*partition, batch)).collect();
+            job.batches.iter().map(|(partition, batch)| head.append(*partition, batch)).collect();
         // The request may have ended already: then this copy is not counted.
         let _ = job.reply.send(results);
     }

@@ -17,7 +17,6 @@ use super::request::AcceptedTime;
 use super::router::{Routing, View};
 use super::split::RingView;
 use super::tables::Tables;
-use crate::codes::Code;
 use crate::tenants::quota;
 
 const SHARES_CHECK_INTERVAL: Duration = Duration::from_millis(50);
@@ -46,11 +45,6 @@ impl ClusterRouting {
     /// Seed of a tenant's series ids.
     pub fn seed(&self, tenant: &TenantName) -> u64 {
         tenant_seed(tenant, self.cluster.state().cluster_seed.0)
-    }
-
-    /// Whether all nodes can store native histograms and exemplars.
-    pub(super) fn stores_histograms(&self) -> bool {
-        self.cluster.state().stores_histograms()
     }
 
     pub(super) fn final_tombstones(&self, tenant: &TenantName) -> Option<Arc<Tombstones>> {
@@ -150,9 +144,7 @@ impl Routing for ClusterRouting {
             state = self.await_copies(tenant, deadline).await?;
         }
         if state.is_deleting(tenant.as_str()) {
-            return Err(Unavailable::NotReady(Code::TenantDeleted.tag(format_args!(
-                "the tenant {tenant} is being deleted; `granary tenant ls` shows what is left"
-            ))));
+            return Err(Unavailable::TenantDeleted(tenant.clone()));
         }
         if self.lacks_nodes(&state, tenant) {
             state = self.await_enough_nodes(tenant).await;
@@ -177,15 +169,11 @@ impl Routing for ClusterRouting {
         Ok(View { ring, live, seed, width })
     }
 
-    fn is_current(&self, ring: &RingView) -> bool {
-        let state = self.cluster.state();
-        state.hashrings.get(&ring.name).is_some_and(|now| now.epoch == ring.epoch)
-    }
-
-    fn is_current_for(&self, tenant: &TenantName, ring: &RingView) -> bool {
+    fn is_current(&self, tenant: &TenantName, ring: &RingView) -> bool {
         let state = self.cluster.state();
         let placement = state.placement(&ring.name, tenant.as_str());
-        self.is_current(ring) && placement.map(Placement::version) == ring.placement
+        state.hashrings.get(&ring.name).is_some_and(|now| now.epoch == ring.epoch)
+            && placement.map(Placement::version) == ring.placement
     }
 
     async fn await_substitutes(&self, tenant: &TenantName) -> bool {

@@ -37,14 +37,13 @@ impl Owners<'_> {
         tenant: &TenantName,
         routes: &BTreeMap<SeriesId, SeriesId>,
     ) -> KeyedMap<SeriesId, i64> {
-        let ring = &self.view.ring;
         let mut by_node: BTreeMap<NodeId, Vec<SeriesId>> = BTreeMap::new();
         for (id, route) in routes {
             self.of(*route).for_each(|node| by_node.entry(node).or_default().push(*id));
         }
-        let calls = by_node.iter().map(|(node, ids)| {
-            timeout(self.time_limit, self.replicas.newest(*node, &ring.name, tenant, ids))
-        });
+        let calls = by_node
+            .iter()
+            .map(|(node, ids)| timeout(self.time_limit, self.replicas.newest(*node, tenant, ids)));
         let responses = join_all(calls).await;
         let mut newest = KeyedMap::default();
         for (asked, response) in by_node.values().zip(responses) {

@@ -5,8 +5,6 @@ use std::fmt::Write as _;
 use proto::TenantName;
 use storage::head::SERIES_CLOSED_CHUNKS_MAX;
 
-use crate::codes::Code;
-
 /// How many rejected series a message names.
 const NAMED_MAX: usize = 10;
 
@@ -223,6 +221,14 @@ pub enum Unavailable {
         /// What the last failing node said.
         last: String,
     },
+    /// The nodes that could take a copy have `max_tenants` other tenants.
+    #[error("{needed} durable copies could not be made: {last}")]
+    TooManyTenants { needed: usize, last: String },
+    #[error(
+        "not ready: the tenant {0} is being deleted; `granary tenant ls` shows what is left \
+         (tenant_deleted)"
+    )]
+    TenantDeleted(TenantName),
     /// The nodes' shares of a limit have no room for new series, and the limit has.
     #[error(
         "{0} gets new series in a moment: the nodes share out what is left of its limit \
@@ -258,14 +264,24 @@ pub enum Unavailable {
 }
 
 impl Unavailable {
-    /// The reason of a refusal that concerns one tenant, and does not end by itself soon.
-    pub(super) fn lasting_reason(&self) -> Option<&'static str> {
-        let (code, text) = match self {
-            Unavailable::Exhausted { last, .. } => (Code::MaxTenants, last),
-            Unavailable::NotReady(why) => (Code::TenantDeleted, why),
-            _ => return None,
-        };
-        code.is_in(text).then_some(code.name())
+    /// The value of the label `reason` in metrics.
+    pub(super) fn reason(&self) -> &'static str {
+        match self {
+            Unavailable::TooFast { .. } => "ingestion_rate",
+            Unavailable::ShareTooSmall(_) => "head_series_limit",
+            Unavailable::HeadFull { .. } => "head_full",
+            Unavailable::Overloaded(_) => "overloaded",
+            Unavailable::TooFewNodes { .. } | Unavailable::Exhausted { .. } => "too_few_nodes",
+            Unavailable::TooManyTenants { .. } => "max_tenants",
+            Unavailable::TenantDeleted(_) => "tenant_deleted",
+            Unavailable::Deadline { .. } => "timeout",
+            Unavailable::NoLease | Unavailable::NotReady(_) => "not_ready",
+        }
+    }
+
+    /// Whether the refusal concerns one tenant, and does not end by itself soon.
+    pub(super) fn is_lasting(&self) -> bool {
+        matches!(self, Unavailable::TooManyTenants { .. } | Unavailable::TenantDeleted(_))
     }
 }
 

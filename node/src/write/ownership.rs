@@ -87,7 +87,7 @@ impl OwnedQuota {
 impl Ownership {
     /// The hash that chooses the shard of a series. `scratch` is any buffer.
     pub(crate) fn route_of(&self, id: SeriesId, labels: &[u8], scratch: &mut Vec<u8>) -> SeriesId {
-        if self.table.uses_keys { self.hasher.key_of(id, labels, scratch) } else { id }
+        self.hasher.key_of(id, labels, scratch)
     }
 
     pub(crate) fn owns(&self, route: SeriesId) -> bool {
@@ -138,8 +138,7 @@ impl storage::head::Quota for OwnedQuota {
         let limits = self.quota.limits_of(tenant);
         let series_max = Some(limits.series_max)
             .filter(|limit| limits.limits_exploding_metrics && *limit < u64::MAX);
-        let is_limited = (series_max.is_some() || limits.metric_series_max.is_some())
-            && self.state.borrow().limits_metrics();
+        let is_limited = series_max.is_some() || limits.metric_series_max.is_some();
         let Some(ownership) = is_limited.then(|| self.ownership(tenant)).flatten() else {
             return MetricLimits::NONE;
         };

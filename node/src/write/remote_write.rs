@@ -74,12 +74,6 @@ impl Request {
             );
             walked?;
         }
-        // A sender of 1.0 cannot tell that only exemplars are missing, and would hold back all its
-        // samples until the update has ended.
-        let exemplars = std::mem::take(&mut self.deferred.exemplars);
-        self.rejections.exemplars.add(exemplars, || {
-            "exemplars are stored once all nodes of the cluster are updated".to_owned()
-        });
         Ok(())
     }
 }
@@ -217,7 +211,7 @@ impl RequestBuilder<'_> {
         self.check_no_election()?;
         let decoded = self.decompress(body)?;
         let request = v2::Request::parse(&decoded).map_err(invalid)?;
-        check_count("symbols", request.symbol_count, SYMBOLS_MAX, "a fixed limit")?;
+        check_count("symbols", request.symbol_count, SYMBOLS_MAX, None)?;
         self.reserve(request.symbol_count * (SYMBOL_BYTES + 1))?;
         let symbols = Arc::new(request.symbols());
         self.request.spans.begin(Source::References(symbols.clone()));

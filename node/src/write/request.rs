@@ -18,7 +18,6 @@ use proto::{
 
 use super::alias::Aliases;
 use super::outcome::Rejections;
-use super::split::RingView;
 use crate::tenants::limits::{LabelLimits, TenantLimits};
 use names::{check_name, name_of, valid_labels, why_invalid};
 pub(crate) use names::{short_name_of, shown};
@@ -51,8 +50,6 @@ pub(super) struct SeriesRules<'a> {
     pub limits: &'a TenantLimits,
     /// Whether a start timestamp becomes a sample of value 0.
     pub adds_zeros: bool,
-    /// Whether all nodes can store histograms and exemplars.
-    pub is_updated: bool,
     /// Whether routing may need the keys of the series.
     pub needs_keys: bool,
     /// Most bytes of histograms that are kept. A request with more is too large.
@@ -87,8 +84,6 @@ pub struct Request {
     exemplar_bytes: usize,
     /// How many exemplars the tenant may keep.
     exemplars_kept_max: u64,
-    /// What must be sent again when all nodes are updated.
-    pub(super) deferred: Deferred,
     /// What relabel rules and final deletions have dropped.
     pub(super) dropped: Skipped,
     /// By how much they have made labels longer.
@@ -149,13 +144,6 @@ impl MarkKind {
     fn is_start(self) -> bool {
         matches!(self, MarkKind::Zero | MarkKind::EmptyHistogram)
     }
-}
-
-/// Numbers of what the cluster cannot store yet.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Deferred {
-    pub histograms: u64,
-    pub exemplars: u64,
 }
 
 /// Numbers of what is not stored on purpose.
@@ -224,7 +212,6 @@ impl Request {
             accepted,
             limits: &TenantLimits { labels: *limits, ..TenantLimits::default() },
             adds_zeros: true,
-            is_updated: true,
             needs_keys: true,
             histogram_bytes_max: usize::MAX,
             erased: None,
@@ -258,7 +245,6 @@ impl Request {
             exemplars: Vec::new(),
             exemplar_bytes: 0,
             exemplars_kept_max: 0,
-            deferred: Deferred::default(),
             dropped: Skipped::default(),
             relabeled_bytes: 0,
             is_exempt: false,
@@ -278,9 +264,9 @@ impl Request {
         }
     }
 
-    /// For each series the hash that chooses its shard in a table.
-    pub(super) fn routes_in(&self, table: &RingView) -> &[SeriesId] {
-        if table.uses_keys && !self.keys.is_empty() { &self.keys } else { &self.ids }
+    /// For each series the hash that chooses its shard.
+    pub(super) fn routes(&self) -> &[SeriesId] {
+        if self.keys.is_empty() { &self.ids } else { &self.keys }
     }
 
     /// Gives the series that was just begun one float. Its labels must follow.

@@ -62,21 +62,13 @@ pub trait Routing: Send + Sync {
     /// The tenant's ring now. An error when this node may not acknowledge.
     async fn view(&self, tenant: &TenantName) -> Result<View, Unavailable>;
     /// Like [`Routing::view`], but it may wait until `deadline` for the ring to accept the tenant.
-    async fn view_by(&self, tenant: &TenantName, _deadline: Instant) -> Result<View, Unavailable> {
-        self.view(tenant).await
-    }
-    /// Whether the ring still has this epoch. If not, some copies may be on replicas that are about
-    /// to be removed.
-    fn is_current(&self, ring: &RingView) -> bool;
-    /// Whether the ring still has this epoch, and the tenant these nodes.
-    fn is_current_for(&self, _tenant: &TenantName, ring: &RingView) -> bool {
-        self.is_current(ring)
-    }
+    async fn view_by(&self, tenant: &TenantName, deadline: Instant) -> Result<View, Unavailable>;
+    /// Whether the ring still has this epoch, and the tenant these nodes. If not, some copies may be
+    /// on replicas that are about to be removed.
+    fn is_current(&self, tenant: &TenantName, ring: &RingView) -> bool;
     /// Waits until those of the tenant's nodes that are leaving have substitutes whose copies
     /// count. Returns `false` at once if none are on their way.
-    async fn await_substitutes(&self, _tenant: &TenantName) -> bool {
-        false
-    }
+    async fn await_substitutes(&self, tenant: &TenantName) -> bool;
     /// Whether this node still holds its lease: asked once more right before an ack.
     fn may_acknowledge(&self) -> bool;
     /// Whether the cluster uses the tenant's whole limit on series. Else a node that refuses new
@@ -229,7 +221,7 @@ impl Router {
             return Ok(());
         }
         let view = self.view(&request.tenant, deadline).await?;
-        let routes = request.routes_in(&view.ring);
+        let routes = request.routes();
         let routes = started.into_iter().map(|series| (request.ids[series], routes[series]));
         let newest = self.newest(&view, &request.tenant, &routes.collect()).await;
         request.drop_late_starts(newest);
@@ -282,9 +274,9 @@ impl Router {
             match self.try_once(&attempt, &mut conflicts, deadline, outcome).await {
                 Ok(reencoded) => return Ok(reencoded),
                 Err(AttemptError::RingChanged) => reroutes += 1,
-                Err(AttemptError::Unavailable(Unavailable::Exhausted { .. }))
-                    if self.gets_substitutes(&attempt.request.tenant, deadline).await =>
-                {
+                Err(AttemptError::Unavailable(
+                    Unavailable::Exhausted { .. } | Unavailable::TooManyTenants { .. },
+                )) if self.gets_substitutes(&attempt.request.tenant, deadline).await => {
                     reroutes += 1;
                 }
                 Err(AttemptError::Unavailable(Unavailable::ShareTooSmall(_)))
@@ -305,8 +297,7 @@ impl Router {
     ) -> Result<Option<Request>, AttemptError> {
         let mut progress = Progress::start(self, attempt, conflicts);
         let copies = progress.until_durable(deadline).await;
-        let mut is_current =
-            self.routing.is_current_for(&attempt.request.tenant, &attempt.view.ring);
+        let mut is_current = self.routing.is_current(&attempt.request.tenant, &attempt.view.ring);
         if planted!("ack-by-old-ring") {
             is_current = true;
         }

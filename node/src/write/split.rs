@@ -25,8 +25,6 @@ pub struct RingView {
     pub(crate) domains: Domains,
     /// The version of the placement, if this is the table of one placed tenant.
     pub(crate) placement: Option<u64>,
-    /// Whether the key of a series chooses its shard. Until all nodes are updated, its ID does.
-    pub(crate) uses_keys: bool,
 }
 
 /// Owners that some shards share, and the nodes that can replace them.
@@ -122,7 +120,6 @@ impl RingView {
             group_of_shard,
             domains,
             placement: None,
-            uses_keys: false,
         }
     }
 

@@ -146,8 +146,8 @@ fn rejected(
     mut rejections: Rejections,
 ) -> Option<WriteOutcome> {
     let reason = match (error, reason_of(error)) {
-        (WriteError::TooLarge(_), Reason::Dropped(limit)) => limit,
-        (WriteError::Unavailable(why), _) => why.lasting_reason()?,
+        (WriteError::TooLarge { .. }, Reason::Dropped(limit)) => limit,
+        (WriteError::Unavailable(why), _) if why.is_lasting() => why.reason(),
         _ => return None,
     };
     rejections.add_for(reason, samples, || format!("the series of tenant {tenant}: {error}"));
@@ -160,7 +160,7 @@ fn check_size(tenants: usize, bytes: usize) -> Result<(), WriteError> {
     if tenants <= most {
         return Ok(());
     }
-    Err(WriteError::TooLarge(format!(
+    Err(WriteError::too_large(format!(
         "a request of {bytes} bytes may name at most {most} tenants, so send fewer samples at once \
          (--receive.split-tenant-label-name)"
     )))

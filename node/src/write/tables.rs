@@ -86,8 +86,8 @@ fn current<'a>(
     state: &ClusterState,
     ring: &Hashring,
 ) -> &'a mut RingTables {
-    let now = (ring.epoch, ring.used, state.distributes_queries());
-    if rings.get(&ring.name).is_none_or(|t| (t.whole.epoch, t.is_used, t.whole.uses_keys) != now) {
+    let now = (ring.epoch, ring.used);
+    if rings.get(&ring.name).is_none_or(|t| (t.whole.epoch, t.is_used) != now) {
         let whole = Arc::new(view_of(state, ring, &ring.shards, &state.writable(ring)));
         rings.insert(
             ring.name.clone(),
@@ -106,7 +106,6 @@ fn view_of(
     let copies = ring.write_copies() as usize;
     let mut view = RingView::new(&ring.name, ring.epoch, copies, shards, nodes);
     view.domains = state.write_domains(ring);
-    view.uses_keys = state.distributes_queries();
     view
 }
 

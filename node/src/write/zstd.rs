@@ -66,7 +66,7 @@ mod tests {
     fn within(body: &[u8], bytes_max: usize) -> Result<Vec<u8>, WriteError> {
         let mut left = bytes_max;
         decompress(body, bytes_max, |bytes| {
-            left = left.checked_sub(bytes).ok_or(WriteError::TooLarge(String::new()))?;
+            left = left.checked_sub(bytes).ok_or(WriteError::too_large(String::new()))?;
             Ok(())
         })
     }
@@ -76,7 +76,7 @@ mod tests {
         // 100,000 blocks that each repeat one byte 131,072 times.
         let blocks = [0x02, 0x00, 0x10, b'x'].repeat(100_000);
         let [small, huge] = [0x38, 0xa0].map(|window| [&MAGIC[..], &[0, window], &blocks].concat());
-        assert_eq!(within(&small, 1 << 20), Err(WriteError::TooLarge(String::new())));
+        assert_eq!(within(&small, 1 << 20), Err(WriteError::too_large(String::new())));
         assert!(matches!(within(&huge, 1 << 20), Err(WriteError::Invalid(_))));
     }
 

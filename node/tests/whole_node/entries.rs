@@ -74,7 +74,7 @@ async fn limits_and_scopes_hold_without_http() {
     for (series, samples, limit) in [(4, 1, "series_limit"), (2, 40, "size_bytes_limit")] {
         let refused = write(&node, "a", series, &vec![(now_ms, 7.0); samples]).await;
         assert!(
-            matches!(&refused, Err(WriteError::TooLarge(text)) if text.contains(limit)),
+            matches!(&refused, Err(WriteError::TooLarge { text, .. }) if text.contains(limit)),
             "{refused:?}"
         );
     }

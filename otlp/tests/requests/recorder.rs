@@ -116,6 +116,35 @@ impl Sink for Recorder {
     fn warn(&mut self, what: &dyn Fn() -> String) {
         self.warnings.push(what());
     }
+
+    fn is_foreign(&mut self, _series: &[u8]) -> bool {
+        false
+    }
+
+    fn relabeled_id(&mut self, _series: &[u8]) -> Option<proto::SeriesId> {
+        None
+    }
+
+    fn has_kept_last(&self) -> bool {
+        true
+    }
+
+    fn note_resource(
+        &mut self,
+        _series: &[u8],
+        _start_ns: u64,
+        _resource: otlp::ResourceAttributes<'_>,
+    ) {
+    }
+
+    fn total_with_earlier(
+        &mut self,
+        _series: &[u8],
+        _time_ms: i64,
+        _parts: &mut dyn Iterator<Item = (u64, f64)>,
+    ) -> Option<f64> {
+        None
+    }
 }
 
 pub fn decode(body: &[u8], format: Format, settings: &Settings) -> Result<Recorder, String> {

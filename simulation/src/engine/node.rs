@@ -57,7 +57,6 @@ impl Node {
             journal,
         };
         let head = Head::open(files.clone(), Path::new("/data/head"), options, Arc::default())?;
-        head.write_short_frames();
         let read = ReadOptions {
             tenant_label: TENANT_LABEL.to_owned(),
             foreign: None,

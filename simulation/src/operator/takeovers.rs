@@ -51,7 +51,7 @@ impl Run {
     }
 
     fn wait_until_founded(&mut self) -> Result<()> {
-        self.site.wait_for("no cluster is founded", |site| site.state().deletes_series())?;
+        self.site.wait_for("no cluster is founded", |site| site.state().is_supported())?;
         self.site.pass(3_000)
     }
 

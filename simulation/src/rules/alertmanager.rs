@@ -68,4 +68,12 @@ impl Alertmanager for Recorder {
         }
         Ok(())
     }
+
+    fn serves(&self, _tenant: &TenantName) -> bool {
+        true
+    }
+
+    fn relabel(&self, alerts: Vec<Labels>) -> Vec<Option<Labels>> {
+        alerts.into_iter().map(Some).collect()
+    }
 }

@@ -65,6 +65,10 @@ impl HttpListener for SimulatedHttp {
         let task = tokio::task::spawn_local(accept(app, listener, self.network.clone()));
         Ok(Box::new(Serving { task }))
     }
+
+    fn is_full(&self) -> bool {
+        false
+    }
 }
 
 async fn accept(app: HttpApp, listener: Arc<TcpListener>, network: Network) {

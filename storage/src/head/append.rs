@@ -4,8 +4,6 @@
 
 mod histograms;
 
-use std::sync::atomic::Ordering;
-
 use journal::Position;
 use proto::histogram::FlatHistogram;
 use proto::{Labels, STALE_NAN_BITS, SampleBatch, SeriesId, greater_value};
@@ -43,34 +41,18 @@ pub struct Appended {
     /// New series that were refused because the tenant may have no more of them here: none of their
     /// samples is stored. See [`Head::limit_tenants`].
     pub over_quota: Vec<u32>,
+    /// Those of `over_quota` that were refused because of their metric.
+    pub metric_refusals: Vec<(u32, MetricRefusal)>,
     /// Whether some of `over_quota` were refused because the head is nearly full, and the tenant
     /// has an equal share of it or more.
     pub over_share: bool,
     /// Samples whose timestamp already had another value: series index and timestamp. The greater
-    /// value is kept. [`Head::append`] also lists each [`MetricRefusal::timestamp`] here.
+    /// value is kept.
     pub conflicts: Vec<(u32, i64)>,
     /// Samples newly stored (winners of conflicts included).
     pub stored: u64,
     /// Samples that were there already, bit for bit.
     pub duplicates: u64,
-}
-
-/// All that became of a batch. [`Appended`] is released, so new facts go here.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct AppendReport {
-    /// What was stored, and what was not. Its conflicts are real ones.
-    pub appended: Appended,
-    /// The series of [`Appended::over_quota`] that were refused because of their metric.
-    pub metric_refusals: Vec<(u32, MetricRefusal)>,
-}
-
-impl From<AppendReport> for Appended {
-    fn from(report: AppendReport) -> Appended {
-        let AppendReport { mut appended, metric_refusals } = report;
-        let refusals = metric_refusals.into_iter().map(|(series, why)| (series, why.timestamp()));
-        appended.conflicts.extend(refusals);
-        appended
-    }
 }
 
 /// Buffers that live from batch to batch.
@@ -106,7 +88,6 @@ struct Append<'a, S: Stage> {
     /// Looked up for the first new series.
     metric_limits: Option<MetricLimits>,
     out: Appended,
-    metric_refusals: Vec<(u32, MetricRefusal)>,
 }
 
 impl Partition {
@@ -150,7 +131,7 @@ impl Partition {
         batch: &SampleBatch,
         stage: &mut S,
         now_ms: i64,
-    ) -> Result<AppendReport, StorageError> {
+    ) -> Result<Appended, StorageError> {
         let record = self.take_record(batch);
         let has_room = !shared.memory.in_use().is_full() && self.closed_chunks < BLOCKS_MAX as u64;
         let is_full = stage.limits_series() && !has_room;
@@ -165,14 +146,13 @@ impl Partition {
             is_full,
             metric_limits: None,
             out: Appended::default(),
-            metric_refusals: Vec::new(),
         };
         let result = append.run(batch);
-        let Append { record, out, metric_refusals, .. } = append;
+        let Append { record, out, .. } = append;
         self.scratch.record = Some(record);
         self.counters.duplicates += out.duplicates;
         self.counters.conflicts += out.conflicts.len() as u64;
-        result.map(|()| AppendReport { appended: out, metric_refusals })
+        result.map(|()| out)
     }
 }
 
@@ -292,7 +272,7 @@ impl<S: Stage> Append<'_, S> {
         let needs_room = has_quota && !is_paid_for;
         if needs_room && let Some(refusal) = self.metric_refusal(batch, labels) {
             self.out.over_quota.push(index);
-            self.metric_refusals.push((index, refusal));
+            self.out.metric_refusals.push((index, refusal));
             return None;
         }
         let tenants = &self.shared.tenants;
@@ -470,9 +450,7 @@ impl<S: Stage> Append<'_, S> {
         if self.record.ids.is_empty() {
             return Ok(());
         }
-        let is_short = self.shared.writes_short_frames.load(Ordering::Relaxed)
-            && self.record.labels.is_empty()
-            && self.flags & FLAG_AMBIGUOUS == 0;
+        let is_short = self.record.labels.is_empty() && self.flags & FLAG_AMBIGUOUS == 0;
         match self.stage.stage(&self.record, is_short) {
             Ok(position) => self.apply(position),
             Err(error) => {

@@ -18,8 +18,6 @@ use super::select::ALL_CHUNKS;
 use super::{Head, StorageError};
 
 /// About how many bytes a series takes in a checkpoint, beside its chunks.
-const SERIES_BYTES: u64 = 300;
-/// The same in a packed frame.
 const PACKED_SERIES_BYTES: u64 = 30;
 /// About how many bytes a closed chunk takes there, beside its data.
 const PACKED_CHUNK_BYTES: u64 = 16;
@@ -56,25 +54,19 @@ impl Head {
 
     /// Whether a checkpoint before a stop saves more time at the next start than it takes.
     pub fn wants_last_checkpoint(&self) -> bool {
-        self.writes_packed() && self.is_behind(4)
+        self.is_behind(4)
     }
 
     /// Whether so many times the samples since the last checkpoint would be worth another one.
     fn is_behind(&self, factor: u64) -> bool {
         let journaled = self.shared().journaled_bytes.load(Ordering::Relaxed);
-        let mut behind = journaled.saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed));
-        if self.writes_packed() {
-            behind += self.shared().created_series.load(Ordering::Relaxed) * CREATED_SERIES_BYTES;
-        }
+        let behind = journaled.saturating_sub(self.checkpointed_bytes.load(Ordering::Relaxed))
+            + self.shared().created_series.load(Ordering::Relaxed) * CREATED_SERIES_BYTES;
         if factor * behind < self.segment_bytes {
             return false;
         }
         let bytes = self.checkpoint_bytes();
         factor * behind >= bytes && self.has_room_for(bytes)
-    }
-
-    fn writes_packed(&self) -> bool {
-        self.shared().writes_chunk_files.load(Ordering::Relaxed)
     }
 
     fn has_room_for(&self, bytes: u64) -> bool {
@@ -95,9 +87,6 @@ impl Head {
             bytes += partition.slab.live_bytes() + partition.histograms.held_bytes();
             series += u64::from(partition.series);
             closed += partition.closed_chunks;
-        }
-        if !self.writes_packed() {
-            return bytes + series * SERIES_BYTES;
         }
         let symbols = self.shared().symbols.read().held_bytes();
         bytes + symbols + series * PACKED_SERIES_BYTES + closed * PACKED_CHUNK_BYTES
@@ -193,14 +182,8 @@ impl Head {
     ) -> Result<usize, StorageError> {
         let partition = self.partition(number).lock();
         let mut step = slots.start..slots.end.min(slots.start + LOCK_SLOTS_MAX as u32);
-        let is_packed = self.writes_packed();
-        if is_packed {
-            self.mark_packed()?;
-        }
-        let frames = match is_packed {
-            true => self.pack_step(&partition, &mut step),
-            false => self.save_step(&partition, &mut step),
-        };
+        self.mark_packed()?;
+        let frames = self.pack_step(&partition, &mut step);
         slots.start = step.start;
         for payload in &frames {
             self.journal().stage(number as u32, Epoch::default().0, payload)?;
@@ -208,7 +191,8 @@ impl Head {
         Ok(frames.iter().map(Vec::len).sum())
     }
 
-    /// Keeps earlier releases from opening the journal. Only the first call writes.
+    /// Records that the journal has packed frames, in version 2 of the state. Only the first call
+    /// writes.
     fn mark_packed(&self) -> Result<(), StorageError> {
         if !self.is_marked_packed.load(Ordering::Relaxed) {
             let mut state = self.state.lock();
@@ -239,24 +223,6 @@ impl Head {
         drop(symbols);
         let pieces = long.into_iter().flat_map(|slot| split(self.save(partition, slot)));
         writer.finish().into_iter().chain(pieces.map(|piece| encoded(vec![piece]))).collect()
-    }
-
-    /// The same in the frames that all releases read.
-    fn save_step(&self, partition: &Partition, slots: &mut Range<u32>) -> Frames {
-        let mut first = Vec::new();
-        let mut rest = Vec::new();
-        let mut bytes = 0;
-        for slot in slots.filter(|slot| partition.hot.at(*slot).is_live()) {
-            let mut pieces = split(self.save(partition, slot));
-            rest = pieces.split_off(1);
-            bytes += pieces.iter().map(saved_bytes).sum::<usize>();
-            first.append(&mut pieces);
-            if !rest.is_empty() || bytes >= FRAME_BYTES {
-                break;
-            }
-        }
-        let frames = std::iter::once(first).chain(rest.into_iter().map(|piece| vec![piece]));
-        frames.filter(|series| !series.is_empty()).map(encoded).collect()
     }
 
     fn save(&self, partition: &Partition, slot: u32) -> SavedSeries {
@@ -306,12 +272,6 @@ fn encoded(series: Vec<SavedSeries>) -> Vec<u8> {
     let mut payload = Vec::new();
     Frame::CheckpointSeries(series).encode(&mut payload);
     payload
-}
-
-/// About how many bytes a series takes in a frame.
-fn saved_bytes(series: &SavedSeries) -> usize {
-    let chunks: usize = series.chunks.iter().map(chunk_bytes).sum();
-    chunks + series.labels.as_bytes().len() + 40
 }
 
 fn chunk_bytes(chunk: &SavedChunk) -> usize {

@@ -83,20 +83,6 @@ impl MetricRefusal {
     pub fn new(limit: MetricLimit, label: Option<u8>) -> MetricRefusal {
         MetricRefusal { limit, label }
     }
-
-    /// The refusal that the timestamp of a conflict stands for, if any.
-    pub fn of_timestamp(time_ms: i64) -> Option<MetricRefusal> {
-        let code = u16::try_from(time_ms.abs_diff(i64::MIN)).ok().filter(|code| code >> 10 == 1)?;
-        let limit = if code & 0x200 == 0 { MetricLimit::Series } else { MetricLimit::Exploding };
-        Some(MetricRefusal { limit, label: (code & 0x100 != 0).then_some(code as u8) })
-    }
-
-    /// The types and messages of 0.4 have no field for refusals. They list each one as a conflict
-    /// with this timestamp, which no sample has.
-    pub fn timestamp(self) -> i64 {
-        let limit = if self.limit == MetricLimit::Series { 0 } else { 0x200 };
-        i64::MIN + 0x400 + limit + self.label.map_or(0, |at| 0x100 + i64::from(at))
-    }
 }
 
 /// A metric whose new series were refused in the last minutes.

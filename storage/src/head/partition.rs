@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
 use parking_lot::RwLock;
 use proto::varint::{put_uvarint, take_uvarint};
@@ -41,10 +41,6 @@ pub struct Shared {
     pub journaled_bytes: AtomicU64,
     /// Series that were created from their labels since the last finished checkpoint.
     pub created_series: AtomicU64,
-    /// See [`super::Head::write_short_frames`].
-    pub writes_short_frames: AtomicBool,
-    /// See [`super::Head::write_chunk_files`].
-    pub writes_chunk_files: AtomicBool,
     /// See [`super::Head::blocks_revision`].
     pub blocks_revision: AtomicU64,
 }

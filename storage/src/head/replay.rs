@@ -376,7 +376,7 @@ impl Partition {
         position: Position,
         inside: bool,
     ) -> Result<(), StorageError> {
-        let out = self.append(shared, record, &mut Replayed(position), i64::MIN)?.appended;
+        let out = self.append(shared, record, &mut Replayed(position), i64::MIN)?;
         if !inside {
             self.counters.orphans += out
                 .unknown

@@ -6,7 +6,6 @@
 use std::cmp::Reverse;
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use super::chunk_files::{ChunkFile, Extent};
 use super::chunks::{Closed, SPILLED_BYTES_MAX, SPILLED_OFFSET_MAX};
@@ -48,12 +47,6 @@ struct Copied {
 }
 
 impl Head {
-    /// Lets closed chunks leave memory, and writes smaller checkpoints from now on. Releases up to
-    /// 0.4 can read neither, so call it only when the node cannot go back to them.
-    pub fn write_chunk_files(&self) {
-        self.shared().writes_chunk_files.store(true, Ordering::Relaxed);
-    }
-
     /// Whether enough chunks were closed since the last [`Head::spill`] to be worth another.
     pub fn wants_spill(&self) -> bool {
         let mut bytes = 0;
@@ -66,8 +59,8 @@ impl Head {
         bytes >= DUE_BYTES_MIN.max(series * DUE_SERIES_BYTES)
     }
 
-    /// Moves the closed chunks of open parts to disk, if [`Head::write_chunk_files`] was called,
-    /// and removes the files of dropped parts. Blocks on the disk.
+    /// Moves the closed chunks of open parts to disk, and removes the files of dropped parts.
+    /// Blocks on the disk.
     ///
     /// # Errors
     /// `Io`: nothing is lost, and the remaining chunks stay in memory; retry. `Corrupt`: a file is
@@ -76,8 +69,7 @@ impl Head {
         let _spilling = self.spilling.lock();
         self.chunk_files.remove_retired(self.journal().durable())?;
         self.chunk_files.record_missing()?;
-        let is_enabled = self.shared().writes_chunk_files.load(Ordering::Relaxed);
-        if !is_enabled || self.journal().is_out_of_space() {
+        if self.journal().is_out_of_space() {
             return Ok(());
         }
         let mut parts = self.parts();

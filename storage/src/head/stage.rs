@@ -70,12 +70,6 @@ impl Stage for Replayed {
 }
 
 impl Head {
-    /// Journals the samples of known series in less than half the bytes from now on. Release
-    /// a5d9c77 would skip such frames, so call it only when the node cannot go back to that.
-    pub fn write_short_frames(&self) {
-        self.shared().writes_short_frames.store(true, Ordering::Relaxed);
-    }
-
     /// Stages a frame of a partition that is no record of samples.
     pub(super) fn stage(
         &self,

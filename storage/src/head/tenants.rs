@@ -23,34 +23,20 @@ pub trait Quota: Debug + Send + Sync {
     /// Called for each series that a write has created.
     fn note_series(&self, tenant: &TenantName, labels: &Labels);
     /// What limits the series of a tenant's metrics in this head.
-    fn metric_limits(&self, _tenant: &TenantName) -> MetricLimits {
-        MetricLimits::NONE
-    }
+    fn metric_limits(&self, tenant: &TenantName) -> MetricLimits;
     /// Whether a metric is exempt from those limits. Asked only for one that would be refused.
-    fn is_exempt(&self, _tenant: &TenantName, _metric: &str) -> bool {
-        false
-    }
+    fn is_exempt(&self, tenant: &TenantName, metric: &str) -> bool;
     /// The metrics that rules write from `source`, directly or through other rules.
-    fn results_of(&self, _tenant: &TenantName, _source: &str) -> Vec<String> {
-        Vec::new()
-    }
+    fn results_of(&self, tenant: &TenantName, source: &str) -> Vec<String>;
     /// Whether rules may make a series from the metric `source`, directly or through other rules.
-    fn is_made_from(&self, _tenant: &TenantName, _series: &Labels, _source: &str) -> bool {
-        false
-    }
+    fn is_made_from(&self, tenant: &TenantName, series: &Labels, source: &str) -> bool;
     /// Whether a copy of a series that another node already has counts against the limit here.
-    fn counts_copy(&self, _tenant: &TenantName, _labels: &Labels) -> bool {
-        true
-    }
+    fn counts_copy(&self, tenant: &TenantName, labels: &Labels) -> bool;
     /// Whether a series with these canonical labels is outside the part of the tenant for which
     /// [`Quota::metric_limits`] are made.
-    fn is_foreign(&self, _tenant: &TenantName, _labels: &[u8]) -> bool {
-        false
-    }
+    fn is_foreign(&self, tenant: &TenantName, labels: &[u8]) -> bool;
     /// Whether the tenant is being deleted, so that nothing of it may be stored.
-    fn is_deleted(&self, _tenant: &TenantName) -> bool {
-        false
-    }
+    fn is_deleted(&self, tenant: &TenantName) -> bool;
 }
 
 /// Series of a tenant in all partitions.

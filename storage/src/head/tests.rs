@@ -30,7 +30,7 @@ fn options() -> HeadOptions {
     HeadOptions { partitions: 4, window_ms: WINDOW_MS, journal, ..HeadOptions::default() }
 }
 
-fn open_with_long_frames(files: &MemoryFiles, options: HeadOptions) -> Head {
+fn open_with(files: &MemoryFiles, options: HeadOptions) -> Head {
     let threads = ReplayThreads::new(2, |helpers, help, lead| {
         std::thread::scope(|scope| {
             (0..helpers).for_each(|_| drop(scope.spawn(help)));
@@ -39,13 +39,6 @@ fn open_with_long_frames(files: &MemoryFiles, options: HeadOptions) -> Head {
     });
     let files = Arc::new(files.clone());
     Head::open_on(files, Path::new("/data"), options, Arc::default(), threads).unwrap()
-}
-
-fn open_with(files: &MemoryFiles, options: HeadOptions) -> Head {
-    let head = open_with_long_frames(files, options);
-    head.write_short_frames();
-    head.write_chunk_files();
-    head
 }
 
 fn open(files: &MemoryFiles) -> Head {
@@ -361,7 +354,7 @@ fn append_until_wanted(head: &Head, from: i64) -> i64 {
 fn a_checkpoint_begins_only_if_the_disk_has_room_for_it() {
     let files = MemoryFiles::default();
     let journal = journal::Options { segment_bytes: 1 << 20, ..journal::Options::default() };
-    let head = open_with_long_frames(&files, HeadOptions { journal, ..options() });
+    let head = open_with(&files, HeadOptions { journal, ..options() });
     let mut t = 0;
     while !head.wants_checkpoint() {
         t += 1;

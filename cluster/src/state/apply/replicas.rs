@@ -17,7 +17,7 @@ impl ClusterState {
     pub(super) fn check_step(&self, node: NodeId, to: MemberState) -> Outcome {
         let ring = self.ring_with(node).filter(|ring| ring.used);
         // Before version 2 some nodes would refuse what others take.
-        let ring = ring.filter(|ring| self.version < 2 || self.has_tenants(ring));
+        let ring = ring.filter(|ring| !self.heals_damage() || self.has_tenants(ring));
         let Some(ring) = ring.filter(|_| to == MemberState::Leaving) else { return Ok(()) };
         let stay = self.writable(ring).iter().filter(|other| **other != node).count();
         let copies = ring.replication_factor;
@@ -67,7 +67,7 @@ impl ClusterState {
 
     /// Makes the table of a ring anew with least movement. The new epoch makes writers send again
     /// what they sent by the old table.
-    pub(super) fn change_table(&mut self, ring: &str) {
+    pub(in crate::state) fn change_table(&mut self, ring: &str) {
         let Some(ring) = self.hashrings.get_mut(ring) else { return };
         if !ring.used {
             return self.rebuild_fresh_rings();
@@ -86,7 +86,12 @@ impl ClusterState {
 
     /// Records a loss if replicas in so many domains of a ring are lost or damaged that each copy
     /// of a sample may be gone. Those that `lacked` samples before the last step count too.
-    pub(super) fn record_loss(&mut self, ring: &str, lacked: &BTreeSet<NodeId>, unshipped: Times) {
+    pub(in crate::state) fn record_loss(
+        &mut self,
+        ring: &str,
+        lacked: &BTreeSet<NodeId>,
+        unshipped: Times,
+    ) {
         let Some(known) = self.hashrings.get(ring) else { return };
         let mut lacking: BTreeMap<NodeId, &Member> = self.lacking_replicas(known).collect();
         lacking.extend(self.replicas(known).filter(|(id, _)| lacked.contains(id)));

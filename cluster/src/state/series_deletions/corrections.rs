@@ -167,11 +167,6 @@ impl SeriesDeletions {
 }
 
 impl ClusterState {
-    /// Whether all nodes know revisions.
-    pub fn corrects_series(&self) -> bool {
-        self.version >= CORRECTIONS_VERSION
-    }
-
     /// The deletion that hides a tenant's revision during its upload.
     pub fn staging(&self, tenant: &str, revision: &str) -> Option<&SeriesDeletion> {
         let mut own = self.series_deletions.of_tenant(tenant).iter();

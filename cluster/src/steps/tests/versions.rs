@@ -44,6 +44,9 @@ async fn a_new_cluster_gives_up_on_a_silent_member_sooner_than_an_old_one() {
     tokio::time::advance(FOUNDING_WAIT).await;
     assert_eq!(due(&play, &reported), Some(VERSION));
 
+    play.state.version = crate::state::VERSION_MIN - 1;
+    assert_eq!(due(&play, &reported), Some(VERSION), "old data after a full stop");
+
     play.state.version = VERSION - 1;
     assert_eq!(due(&play, &reported), None);
     tokio::time::advance(Duration::from_secs(600)).await;

@@ -139,7 +139,7 @@ impl Rig {
         batch.push_series(SeriesId::of(labels.as_bytes(), seed));
         batch.push_sample(self.now_ms(), 1.0);
         batch.labels.push((0, labels));
-        self.lanes.append(proto::record::Record::Samples(batch)).await.is_ok()
+        self.lanes.store(proto::record::Record::Samples(batch)).await.is_ok()
     }
 
     /// Does the work of the compaction actor, and tells nobody.
@@ -210,6 +210,6 @@ async fn found_cluster(env: &Env) -> cluster::Cluster {
     let cluster = cluster::Cluster::open(options, deps).await.unwrap();
     cluster.start();
     settle().await;
-    assert!(cluster.lease().valid() && cluster.state().records_custody());
+    assert!(cluster.lease().valid());
     cluster
 }

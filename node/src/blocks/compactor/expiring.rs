@@ -95,7 +95,6 @@ impl Compactor {
         trouble.refuses_limits = self.limits.is_refused()
             || known.refuses_limits && reported != Some(self.reported_retention());
         if trouble != known
-            && state.records_expiry()
             && self.cluster.lease().valid()
             && let Err(error) = self.cluster.change_expiry(ExpiryChange::Report(own, trouble)).await
         {

@@ -123,7 +123,7 @@ impl Listings {
         let (listed_ms, digests) = self.index.digests();
         let agreed = state.imports().map_or(0, |known| known.digest);
         let is_due = before == Some(agreed) && agreed != digests.imports;
-        if !is_due || !state.records_custody() || self.is_private && state.members.len() > 1 {
+        if !is_due || self.is_private && state.members.len() > 1 {
             return;
         }
         let times = digests.import_times.map(|(from_ms, to_ms)| Times { from_ms, to_ms });

@@ -203,8 +203,7 @@ impl Listings {
     /// that back before the nodes restart without one.
     pub(super) async fn report_use(&self, lister: &mut Lister) -> Result<(), StorageError> {
         let state = self.cluster.state();
-        let is_due = state.shares_settings() && self.known.borrow().at.is_some();
-        if !is_due || lister.has_reported_use {
+        if self.known.borrow().at.is_none() || lister.has_reported_use {
             return Ok(());
         }
         let node = self.cluster.node_id();
@@ -220,11 +219,9 @@ impl Listings {
         Ok(())
     }
 
-    /// Id of the cluster, if its nodes mark their bucket.
+    /// The name of the cluster's markers, once it has formed.
     pub(in crate::blocks) fn marking_cluster(&self) -> Option<String> {
-        let state = self.cluster.state();
-        let marks = if self.is_private { state.shares_settings() } else { state.shares_lists() };
-        state.cluster_id.filter(|_| marks).map(|id| id.to_string())
+        self.cluster.state().formed_id().map(|id| id.to_string())
     }
 
     fn marker(&self) -> Marker {
@@ -290,7 +287,7 @@ impl Listings {
             state.bucket() == Some(BucketKind::Shared)
                 || state.settings.bucket_users.contains(&self.cluster.node_id())
         };
-        if !had_one() && self.cluster.state().keeps_backups() {
+        if !had_one() {
             // A node that joins may have applied only the log's first entries.
             self.cluster.catch_up().await.map_err(try_again)?;
         }
@@ -350,12 +347,11 @@ impl Listings {
         let is_tied = markers.others.iter().any(|it| it.takeover == markers.highest_number());
         self.mark(own, markers.highest_number() + u64::from(!is_alone || is_tied)).await?;
         self.want();
-        // Nodes of earlier releases go by their own marker.
         for marker in [Marker::Owner, Marker::Private] {
             marker.remove_others(store, own).await.map_err(|error| {
                 StorageError::Invalid(format!(
-                    "this cluster has taken the bucket over, but nodes of release 0.4 would not \
-                     notice: {error}. Run the command again once objects can be deleted"
+                    "this cluster has taken the bucket over, but the markers of other clusters \
+                     remain: {error}. Run the command again once objects can be deleted"
                 ))
             })?;
         }

@@ -57,7 +57,6 @@ pub(in crate::cli) fn command() -> Command {
 
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     let from = arguments.get_one::<String>("CLUSTER");
-    // A GET, because a node of an earlier release would ignore a parameter and claim the bucket.
     let mut preview = Question::get(arguments, &PATH)?;
     let mut question = Question::post(arguments, &PATH)?;
     if let Some(cluster) = from {

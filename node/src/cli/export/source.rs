@@ -21,7 +21,7 @@ use crate::cli::admin::{ApiResponse, Question};
 use crate::cli::grid::printable;
 use crate::cli::times::seconds;
 use crate::cli::{CliError, notation};
-use crate::http::query_api::remote_read::{CAVEATS_HEADER, Caveat, VERBATIM_HEADER};
+use crate::http::query_api::remote_read::{CAVEATS_HEADER, Caveat};
 
 /// A larger response is abandoned, and its piece is divided.
 const BODY_BYTES_MAX: usize = 256 << 20;
@@ -31,8 +31,6 @@ const SLOW: Duration = Duration::from_secs(25);
 const SEEK_STEP_MS: i64 = HOUR_MS / 2;
 const MAY_BE_INCOMPLETE: &str =
     "the export may be incomplete, because nodes or blocks were missing";
-const FROM_0_6: &str = "a node of version 0.6 has responded. It renames a sent tenant label, adds \
-    its external labels, and does not look for false resets. Export again after the upgrade";
 const INCOMPLETE: &str = "--allow-incomplete exports what is available";
 
 /// Why a piece was not exported.
@@ -143,8 +141,7 @@ impl<'a> Source<'a> {
         if !headers.contains_key(CAVEATS_HEADER) {
             return Err(Miss::Final("the node runs a release that cannot export".to_owned()));
         }
-        let is_old = !headers.contains_key(VERBATIM_HEADER);
-        let mut caveats = Vec::from_iter(is_old.then(|| FROM_0_6.to_owned()));
+        let mut caveats = Vec::new();
         for value in headers.get_all(CAVEATS_HEADER).iter().filter(|value| !value.is_empty()) {
             let (caveat, text): (Caveat, String) = serde_json::from_slice(value.as_bytes())
                 .map_err(|_| {

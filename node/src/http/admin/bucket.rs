@@ -17,7 +17,6 @@ use super::{AdminEdge, failed};
 use crate::blocks::compactor::Compactor;
 use crate::blocks::listings::BucketStatus;
 use crate::blocks::shipping::Shipping;
-use crate::blocks::trash::NO_TRASH_YET;
 use crate::config::value::duration_text;
 use crate::read::stored::NOT_MOVED_YET;
 use crate::server::guard::caller_of;
@@ -134,9 +133,6 @@ pub(super) fn not_done(error: StorageError) -> HttpResponse {
 /// Responds with the hidden blocks that wait for the delete delay.
 pub async fn trash(edge: web::Data<AdminEdge>) -> HttpResponse {
     let Some(shipping) = edge.blocks.shipping() else { return no_bucket() };
-    if !edge.cluster.state().records_custody() {
-        return failed(409, NO_TRASH_YET);
-    }
     if let Some(why) = shipping.listings().why_stale() {
         return failed(503, &format!("the list of the bucket is stale: {why}"));
     }

@@ -65,9 +65,6 @@ pub async fn delete(
         _ => return failed(400, "the only parameter is dry_run, with true or false"),
     };
     let state = edge.cluster.state();
-    if !state.shares_settings() {
-        return failed(409, "some nodes run an earlier release: update them first");
-    }
     if let Err(why) = edge.check_bucket().await {
         return failed(503, &format!("the blocks of {tenant} cannot be counted: {why}"));
     }

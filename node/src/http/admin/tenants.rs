@@ -13,7 +13,7 @@ use storage::head::TenantStats;
 use tokio::time::timeout;
 
 use super::{AdminEdge, caller_of, deletion, failed};
-use crate::peer::client::client_of;
+use crate::client::peers::client_of;
 use crate::server::tenancy::Named;
 use crate::tenants::roles::{PlacementRow, Role};
 use crate::tenants::users::Permission;

@@ -155,11 +155,6 @@ impl<'a> Call<'a> {
     }
 
     fn now_ms(&self) -> Result<i64, ApiError> {
-        if !self.edge.cluster.state().deletes_series() {
-            return Err(ApiError::conflict(
-                "some nodes run an earlier release: upgrade them first",
-            ));
-        }
         let lease = self.edge.cluster.lease();
         let now_ms = lease.cluster_time_ms().filter(|_| lease.valid());
         now_ms.ok_or_else(|| ApiError::unavailable("this node has no lease"))

@@ -144,7 +144,9 @@ impl From<ReadError> for ApiError {
             ReadError::Busy(_) | ReadError::Unavailable(_) | ReadError::Canceled => {
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable")
             }
-            ReadError::Damaged(_) => (StatusCode::INTERNAL_SERVER_ERROR, "internal"),
+            ReadError::Damaged(_) | ReadError::SeriesMayMerge => {
+                (StatusCode::INTERNAL_SERVER_ERROR, "internal")
+            }
         };
         let may_retry = status == StatusCode::SERVICE_UNAVAILABLE;
         ApiError { may_retry, ..ApiError::new(status, kind, error.to_string()) }

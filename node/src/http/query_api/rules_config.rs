@@ -29,9 +29,6 @@ use crate::tenants::source_tenants::SourceTenants;
 use crate::tenants::stored_group::{describe, pack, spec_of};
 use crate::tenants::users::{Permission, Tenants};
 
-/// From this version of the cluster state on, all nodes know `source_tenants`.
-const SOURCE_TENANTS_VERSION: u32 = 10;
-
 #[derive(Deserialize)]
 struct Place {
     namespace: Option<String>,
@@ -199,9 +196,6 @@ impl Call<'_> {
         let Checked { key, packed, sources } = checked.map_err(ApiError::bad_data)?;
         if let Some(sources) = sources {
             self.rules.ruler.check_author(&sources, &self.user).map_err(ApiError::forbidden)?;
-            if self.rules.reporter.cluster.state().version < SOURCE_TENANTS_VERSION {
-                return Err(ApiError::busy("source_tenants works once all nodes are updated"));
-            }
         }
         // Alloy sends all of its groups again and again.
         if self
@@ -246,10 +240,8 @@ impl Call<'_> {
     async fn propose(&self, command: Command) -> Result<(), ApiError> {
         let cluster = &self.rules.reporter.cluster;
         // Alloy does not try again after a 4xx.
-        if !cluster.state().keeps_rules() {
-            return Err(ApiError::busy(
-                "rules are taken once all nodes of the cluster are updated",
-            ));
+        if !cluster.state().is_supported() {
+            return Err(ApiError::busy("the cluster has not formed yet"));
         }
         match cluster.propose(command).await.map_err(|error| ApiError::busy(error.to_string()))? {
             Answer::Done => Ok(()),

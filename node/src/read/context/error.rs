@@ -4,6 +4,9 @@ use query::SourceError;
 use storage::StorageError;
 use storage::chunk::ChunkError;
 
+const SERIES_MAY_MERGE: &str = "series on different nodes may have to be merged, because \
+    of a custom replica label, a sent tenant label or an external label";
+
 /// Error of a source or of the read as a whole.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
@@ -21,6 +24,9 @@ pub enum ReadError {
     /// retry does not help.
     #[error("{0}")]
     Damaged(String),
+    /// A part of a distributed query has series that may belong with those of another part.
+    #[error("{SERIES_MAY_MERGE}")]
+    SeriesMayMerge,
     /// The caller no longer waits for the result.
     #[error("the query was canceled")]
     Canceled,
@@ -58,6 +64,7 @@ impl From<ReadError> for SourceError {
             ReadError::Limit(text) => SourceError::Limit(text),
             ReadError::Busy(text) | ReadError::Unavailable(text) => SourceError::Unavailable(text),
             ReadError::Damaged(text) => SourceError::Internal(text),
+            ReadError::SeriesMayMerge => SourceError::Indivisible(SERIES_MAY_MERGE),
             ReadError::Canceled => SourceError::Unavailable(error.to_string()),
         }
     }

@@ -16,7 +16,6 @@ const INCOMPLETE: &str = "the answer may be incomplete";
 /// Ends an error that the request could have turned into a warning. The web UI and the commands
 /// look for the name of the parameter.
 pub(crate) const PARTIAL_HINT: &str = "To get the result with a warning, set partial_response=true";
-/// Version 0.5 looks for these words.
 const COARSER: &str = "raw samples may be gone for some of the time";
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -9,11 +9,8 @@ use storage::PackedSeries;
 use storage::shards::{ShardFilter, Shards};
 
 use super::{Completeness, LabelRules, ReadError};
-use crate::codes::Code;
 
 /// The error of a read whose series may have to be merged with those of other shards.
-pub(crate) const SERIES_MAY_MERGE: &str = "series on different nodes may have to be merged, because \
-    of a custom replica label, a sent tenant label or an external label";
 
 /// The shards that one read covers, and what the coordinator knows about their replicas.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -55,7 +52,7 @@ impl Sharded {
         for packed in parts {
             let tenant = packed.groups().first().map_or("", |group| group.tenant().as_str());
             if packed.pairs().texts().any(|(name, value)| merges(name, value, tenant, rules)) {
-                return Err(may_merge());
+                return Err(ReadError::SeriesMayMerge);
             }
         }
         Ok(())
@@ -74,10 +71,6 @@ fn merges(name: &str, value: &str, tenant: &str, rules: &LabelRules) -> bool {
         && (rules.is_replica(name)
             || !rules.hides_tenant && rules.exports_of(name).is_some()
             || rules.external_labels.get(name).is_some_and(|external| external == value))
-}
-
-pub(crate) fn may_merge() -> ReadError {
-    ReadError::Damaged(Code::SeriesMayMerge.tag(SERIES_MAY_MERGE))
 }
 
 #[cfg(test)]

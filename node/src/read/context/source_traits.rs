@@ -20,9 +20,6 @@ use ulid::Ulid;
 
 use super::{Budget, ChangeToken, NodeChanges, QuerySlot, ReadError, Views};
 
-pub(crate) const NO_HEAD_PAGES: &str = "its build cannot list the series in memory";
-pub(crate) const NO_CHANGES: &str = "it cannot tell its changes";
-
 /// All sources of a node.
 #[derive(Clone)]
 pub struct Sources {
@@ -102,6 +99,8 @@ pub struct Completeness {
     pub complete: bool,
     /// Why it may lack something; "" if it is complete.
     pub reason: String,
+    /// Whether the reason is damage: the replica has sent all that is left of its data.
+    pub is_damaged: bool,
     /// Samples before this time may be only in the bucket; see [`LocalBlocks::kept_since_ms`].
     ///
     /// [`LocalBlocks::kept_since_ms`]: storage::block::LocalBlocks::kept_since_ms
@@ -111,7 +110,12 @@ pub struct Completeness {
 impl Completeness {
     /// The replica has everything.
     pub fn complete() -> Completeness {
-        Completeness { complete: true, reason: String::new(), kept_since_ms: i64::MIN }
+        Completeness {
+            complete: true,
+            reason: String::new(),
+            is_damaged: false,
+            kept_since_ms: i64::MIN,
+        }
     }
 
     /// Combines two responses: the result is complete only if both are.
@@ -119,6 +123,10 @@ impl Completeness {
         let kept_since_ms = self.kept_since_ms.max(other.kept_since_ms);
         let worse = if self.complete { other } else { self };
         Completeness { kept_since_ms, ..worse }
+    }
+
+    pub fn damaged(reason: String) -> Completeness {
+        Completeness { is_damaged: true, ..Completeness::partial(reason) }
     }
 
     /// The replica may lack something, for this reason.
@@ -227,11 +235,7 @@ pub trait LocalReplica: Send + Sync {
         &self,
         selection: &Selection,
         filter: &ShardFilter,
-    ) -> Result<LocalSeries, StorageError> {
-        let mut found = self.select(selection)?;
-        found.series.iter_mut().for_each(|packed| packed.retain_shards(filter));
-        Ok(found)
-    }
+    ) -> Result<LocalSeries, StorageError>;
     /// Local blocks that the selection covers.
     fn blocks(&self, selection: &Selection) -> BTreeSet<Ulid>;
     /// Label names of the selected series, sorted.
@@ -242,28 +246,13 @@ pub trait LocalReplica: Send + Sync {
         name: &str,
         selection: &Selection,
     ) -> Result<BTreeSet<String>, StorageError>;
-    /// Metadata of the tenants that match.
-    fn metadata(&self, tenants: &[Matcher]) -> Result<Vec<FamilyMetadata>, StorageError>;
     /// A page of the selected metadata, within the selection's budget.
-    fn metadata_page(&self, selection: &MetadataSelection) -> Result<MetadataPage, StorageError> {
-        let families = self.metadata(&selection.tenants)?;
-        if let Some(budget) = &selection.budget {
-            budget.take(families.iter().map(FamilyMetadata::bytes).sum())?;
-        }
-        Ok(MetadataPage { families, has_more: false })
-    }
+    fn metadata_page(&self, selection: &MetadataSelection) -> Result<MetadataPage, StorageError>;
     /// A page of the series in the head, of the tenants that match.
-    fn head_page(
-        &self,
-        _tenants: &[Matcher],
-        _from: &HeadPosition,
-    ) -> Result<HeadPage, StorageError> {
-        Err(StorageError::Invalid(NO_HEAD_PAGES.to_owned()))
-    }
+    fn head_page(&self, tenants: &[Matcher], from: &HeadPosition)
+    -> Result<HeadPage, StorageError>;
     /// This node's external labels. Its results show them on all series, even those of peers.
-    fn external_labels(&self) -> BTreeMap<String, String> {
-        BTreeMap::new()
-    }
+    fn external_labels(&self) -> BTreeMap<String, String>;
     /// Series and samples of each tenant.
     fn tenant_stats(&self) -> Result<Vec<TenantStats>, StorageError>;
     /// Whether a read of these times is complete. Call it before the read, as a replay may end
@@ -271,9 +260,7 @@ pub trait LocalReplica: Send + Sync {
     fn completeness(&self, times: TimeRange) -> Completeness;
     /// The changes of a selection's tenants and times since a token; `None` if it cannot tell.
     /// This call does not block.
-    fn changes(&self, _selection: &Selection, _since: Option<ChangeToken>) -> Option<NodeChanges> {
-        None
-    }
+    fn changes(&self, selection: &Selection, since: Option<ChangeToken>) -> Option<NodeChanges>;
     /// The pool for the calls above.
     fn blocking(&self) -> Blocking;
     /// Threads for one such call, and for merging the responses.
@@ -298,45 +285,30 @@ pub trait RemoteReplicas: Send + Sync {
         selection: &Selection,
         slot: &QuerySlot,
     ) -> Result<(BTreeSet<String>, Completeness), ReadError>;
-    /// Metadata of the tenants that match.
-    async fn metadata(
-        &self,
-        node: NodeId,
-        tenants: &[Matcher],
-    ) -> Result<(Vec<FamilyMetadata>, Completeness), ReadError>;
     /// A page of the selected metadata of a node.
     async fn metadata_page(
         &self,
         node: NodeId,
         selection: &MetadataSelection,
-    ) -> Result<(MetadataPage, Completeness), ReadError> {
-        let (families, completeness) = self.metadata(node, &selection.tenants).await?;
-        Ok((MetadataPage { families, has_more: false }, completeness))
-    }
+    ) -> Result<(MetadataPage, Completeness), ReadError>;
     /// [`LocalReplica::changes`] of a node, and whether a read of it would be complete.
     async fn changes(
         &self,
-        _node: NodeId,
-        _selection: &Selection,
-        _since: Option<ChangeToken>,
-    ) -> Result<(Option<NodeChanges>, Completeness), ReadError> {
-        Err(ReadError::Unavailable(NO_CHANGES.to_owned()))
-    }
+        node: NodeId,
+        selection: &Selection,
+        since: Option<ChangeToken>,
+    ) -> Result<(Option<NodeChanges>, Completeness), ReadError>;
     /// The latest sample time that a node (this one included) may have held before its last
     /// restart. The value is up to date once the node has responded.
-    fn restarted_ms(&self, _node: NodeId) -> i64 {
-        i64::MIN
-    }
+    fn restarted_ms(&self, node: NodeId) -> i64;
     /// An encoded [`HeadPage`] of a node.
     async fn head_page(
         &self,
-        _node: NodeId,
-        _tenants: &[Matcher],
-        _from: HeadPosition,
-        _slot: &QuerySlot,
-    ) -> Result<(Bytes, Completeness), ReadError> {
-        Err(ReadError::Unavailable(NO_HEAD_PAGES.to_owned()))
-    }
+        node: NodeId,
+        tenants: &[Matcher],
+        from: HeadPosition,
+        slot: &QuerySlot,
+    ) -> Result<(Bytes, Completeness), ReadError>;
 }
 
 /// The bucket's blocks.

@@ -108,8 +108,6 @@ pub trait Views: Send + Sync {
     fn state(&self) -> Option<Arc<cluster::ClusterState>>;
     /// When the tenant's last correction that overlaps these times took effect.
     fn corrected_ms(&self, tenant: &TenantName, times: TimeRange) -> Option<i64>;
-    /// Whether all nodes support exemplar queries. Until they do, no exemplars are stored.
-    fn stores_exemplars(&self) -> bool;
     /// Whether the cluster has a bucket, whatever this node's flags say.
     fn has_bucket(&self) -> bool;
     /// The nodes whose data loss an operator has accepted and no shared bucket makes up for, each

@@ -28,7 +28,6 @@ use tokio::time::Instant;
 use super::turns::in_turn;
 use super::workspace::QuerySpace;
 use crate::metrics::Metrics;
-use crate::read::sources::peers::ReadsClient;
 use crate::read::sources::restarts::Restarts;
 use coordinator::{Coordinator, Stopped};
 pub(crate) use evaluator::{EvaluateStream, Evaluator, evaluate};
@@ -50,7 +49,6 @@ type OwnersOf = dyn Fn(&ClusterState, &TenantName) -> BTreeMap<NodeId, ShardSet>
 /// A node's access to the other nodes that can evaluate parts of its queries.
 pub(crate) struct PartSender {
     pub cluster: Cluster,
-    pub client: ReadsClient,
     pub restarts: Arc<Restarts>,
     pub owners: Box<OwnersOf>,
     pub metrics: Arc<Metrics>,
@@ -184,8 +182,6 @@ fn distributor_for<'s>(
         plan.requests().iter().any(|request| stores.may_have(&space.covering(request)))
     }) {
         Err("it reads endpoints")
-    } else if !state.distributes_queries() {
-        Err("not all nodes are updated")
     } else if !plan.has_aggregating_leg() && !history::may_be_divided(plan, space) {
         Err(coordinator::NO_AGGREGATION)
     } else {

@@ -28,7 +28,6 @@ use tokio::time::Instant;
 use ulid::Ulid;
 
 use super::{SeriesResult, Stage, StringsResult};
-use crate::read::context::shards::may_merge;
 use crate::read::context::{
     BucketReader, BucketShare, Completeness, Fetched, LocalSeries, Notice, ReadContext, ReadError,
     TimeRange,
@@ -89,7 +88,7 @@ impl<'c> ReplicaSet<'c> {
         let counted_as = slot.costs().map(|_| self.sources.views.view().own);
         // A merged block gives its series other labels, and nodes learn of it at different times.
         if slot.sharded.is_some() && !selection.except_blocks.is_empty() {
-            return Err(may_merge());
+            return Err(ReadError::SeriesMayMerge);
         }
         let (sender, read) = oneshot::channel();
         let read = read.map(|sent| sent.unwrap_or(Ok(BTreeSet::new()))).shared();

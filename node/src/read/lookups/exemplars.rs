@@ -12,7 +12,7 @@ use storage::head::exemplars_in;
 use crate::read::context::{Budget, Found, ReadError, Selectors, TimeRange};
 use crate::read::evaluation::{QuerierError, RunningQuery};
 use crate::read::merge::MergedSeries;
-use crate::read::select::{MergedRead, Pipeline, SampleUse, notices_of_state};
+use crate::read::select::{MergedRead, Pipeline, SampleUse};
 
 /// Memory of an exemplar in an answer and in its text, beside labels.
 const EXEMPLAR_BYTES: usize = 192;
@@ -60,12 +60,6 @@ async fn exemplars(
     times: TimeRange,
 ) -> Result<Found<Vec<SeriesExemplars>>, ReadError> {
     let context = &pipeline.context;
-    let view = context.sources.views.view();
-    // A node of an earlier release would respond with samples.
-    if !context.sources.views.stores_exemplars() {
-        // A node that has just joined may only have an old state.
-        return Ok(context.found(Vec::new(), context.report(notices_of_state(context, view)?)));
-    }
     let each = selectors.iter().map(|matchers| context.selection(matchers, times));
     let selections = Vec::from_iter(each.map(|it| Selection { exemplars: true, ..it }));
     let names = Dictionary::new();
@@ -104,25 +98,4 @@ fn read_series(
         budget.take(std::mem::take(&mut bytes) as u64)?;
     }
     Ok(SeriesExemplars { labels, exemplars: exemplars.into_iter().collect() })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-    use crate::read::context::ReadView;
-    use crate::read::fakes::{FakeViews, fanout, sources};
-
-    #[tokio::test]
-    async fn only_a_node_with_a_lease_knows_that_there_are_no_exemplars_yet() {
-        for (is_lease_valid, warnings) in [(true, 0), (false, 1)] {
-            let mut sources = sources(3, 2, Vec::new());
-            let view = ReadView { is_lease_valid, ..sources.views.view() };
-            sources.views = Arc::new(FakeViews { stores_exemplars: false, ..FakeViews::of(view) });
-            let pipeline = fanout(sources, u64::MAX).pipeline();
-            let found = exemplars(&pipeline, &[], TimeRange::ALWAYS).await.unwrap();
-            assert_eq!((found.items.len(), found.warnings.len()), (0, warnings));
-        }
-    }
 }

@@ -4,6 +4,7 @@ use proto::rpc::{self, LabelMatcher};
 use proto::{Matcher, MetadataEntry, MetricType, Regexes, TenantName};
 use storage::Selection;
 
+use crate::codes::Code;
 use crate::read::context::scope::{op_number, op_of};
 use crate::read::context::{Completeness, FamilyMetadata, ReadError};
 
@@ -42,7 +43,7 @@ fn matcher_in(matcher: &LabelMatcher, regexes: &mut Regexes) -> Result<Matcher, 
 }
 
 pub(crate) fn completeness_out(completeness: Completeness) -> rpc::Completeness {
-    let Completeness { complete, reason, kept_since_ms } = completeness;
+    let Completeness { complete, reason, kept_since_ms, .. } = completeness;
     rpc::Completeness { complete, reason, kept_since_ms: Some(kept_since_ms) }
 }
 
@@ -52,6 +53,7 @@ pub(crate) fn completeness_in(completeness: Option<rpc::Completeness>) -> Comple
         || Completeness::partial("its answer ended early"),
         |a| Completeness {
             complete: a.complete,
+            is_damaged: Code::DamagedData.is_in(&a.reason),
             reason: a.reason,
             kept_since_ms: a.kept_since_ms.unwrap_or(i64::MAX),
         },

@@ -273,10 +273,6 @@ impl LocalReplica for StorageReplica {
         self.blocks.add_label_values(name, selection, head.into_iter().collect())
     }
 
-    fn metadata(&self, tenants: &[Matcher]) -> Result<Vec<FamilyMetadata>, StorageError> {
-        Ok(self.metadata_page(&MetadataSelection::of(tenants.to_vec()))?.families)
-    }
-
     fn metadata_page(&self, selection: &MetadataSelection) -> Result<MetadataPage, StorageError> {
         let mut page = MetadataPage::default();
         let mut bytes = 0;
@@ -328,10 +324,10 @@ impl LocalReplica for StorageReplica {
             return Completeness::partial(why);
         }
         if self.damage.until_ms().is_some_and(|until_ms| times.start_ms <= until_ms) {
-            return Completeness::partial(self.damage.description());
+            return Completeness::damaged(self.damage.description());
         }
         match self.blocks.damaged_within(times.start_ms, times.end_ms).first() {
-            Some((ulid, why)) => Completeness::partial(Cause::Block(*ulid, why).to_string()),
+            Some((ulid, why)) => Completeness::damaged(Cause::Block(*ulid, why).to_string()),
             None => Completeness {
                 kept_since_ms: self.blocks.kept_since_ms(),
                 ..Completeness::complete()

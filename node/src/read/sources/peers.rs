@@ -6,10 +6,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use bytes::Bytes;
 use cluster::{Channel, Cluster};
-use futures::future::BoxFuture;
 use journal::Blocking;
 use proto::rpc::peer_client::PeerClient;
-use proto::rpc::peer_reads_client::PeerReadsClient;
 use proto::rpc::{
     HeadPosition, HeadSeriesRequest, LabelsRequest, MetadataRequest, SelectAllRequest,
     SelectRequest,
@@ -17,70 +15,32 @@ use proto::rpc::{
 use proto::{Matcher, NodeId};
 use storage::packed::PackedGroup;
 use storage::{PackedSeries, Selection, StorageError};
-use tonic::{Response, Status};
 use ulid::Ulid;
 
 use super::convert::{completeness_in, matchers_out, metadata_in};
 use super::restarts::Restarts;
 use super::versioned::versioned;
 use super::wire;
-use crate::read::context::calls::{Calls, PeerSeries};
+use crate::client::peers::{client_of, reads_client_of};
+use crate::read::context::calls::PeerSeries;
 use crate::read::context::{
-    Budget, ChangeToken, Completeness, FamilyMetadata, MetadataPage, MetadataSelection, NO_CHANGES,
-    NO_HEAD_PAGES, NodeChanges, QuerySlot, ReadError, RemoteReplicas,
+    Budget, ChangeToken, Completeness, MetadataPage, MetadataSelection, NodeChanges, QuerySlot,
+    ReadError, RemoteReplicas,
 };
 
 /// Larger messages are decoded on the pool, or they would hold up this thread's other requests.
 const DECODED_AT_ONCE_BYTES_MAX: usize = 32 << 10;
 
-type ClientOf = Box<dyn Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync>;
-pub(crate) type ReadsClient = fn(&Cluster, NodeId) -> Option<PeerReadsClient<Channel>>;
-type AskChanges = fn(&Cluster, NodeId, SelectRequest, Option<ChangeToken>) -> ChangesCall<'_>;
-pub(crate) type ChangesCall<'c> =
-    BoxFuture<'c, Result<Response<(Option<NodeChanges>, Completeness)>, Status>>;
-
 /// [`RemoteReplicas`] over gRPC.
 pub struct PeerReplicas {
-    client: ClientOf,
-    reads: Option<ReadsClient>,
-    changes: Option<AskChanges>,
-    restarts: Arc<Restarts>,
-    cluster: Cluster,
-    blocking: Blocking,
+    pub restarts: Arc<Restarts>,
+    pub cluster: Cluster,
+    pub blocking: Blocking,
 }
 
 impl PeerReplicas {
-    /// `client` gives the client of a member, or `None` if it has no address.
-    pub fn new(
-        client: impl Fn(NodeId) -> Option<PeerClient<Channel>> + Send + Sync + 'static,
-        cluster: Cluster,
-        blocking: Blocking,
-    ) -> PeerReplicas {
-        PeerReplicas {
-            client: Box::new(client),
-            reads: None,
-            changes: None,
-            restarts: Arc::default(),
-            cluster,
-            blocking,
-        }
-    }
-
-    pub(crate) fn knowing(self, restarts: Arc<Restarts>) -> PeerReplicas {
-        PeerReplicas { restarts, ..self }
-    }
-
-    /// Lets the selects of a query share one call.
-    pub(crate) fn joining(self, reads: ReadsClient) -> PeerReplicas {
-        PeerReplicas { reads: Some(reads), ..self }
-    }
-
-    pub(crate) fn asking(self, changes: AskChanges) -> PeerReplicas {
-        PeerReplicas { changes: Some(changes), ..self }
-    }
-
     fn client(&self, node: NodeId) -> Result<PeerClient<Channel>, ReadError> {
-        (self.client)(node).ok_or_else(no_address)
+        client_of(&self.cluster, node).ok_or_else(no_address)
     }
 
     /// Sends these selects in one call. Returns only the responses that arrived in full.
@@ -101,8 +61,7 @@ impl PeerReplicas {
             });
             call.await
         } else {
-            let client = self.reads.and_then(|reads| reads(&self.cluster, node));
-            let client = client.ok_or_else(no_address)?;
+            let client = reads_client_of(&self.cluster, node).ok_or_else(no_address)?;
             let call = self.cluster.call(node, |header| {
                 let mut client = client.clone();
                 let request = SelectAllRequest {
@@ -138,10 +97,7 @@ impl RemoteReplicas for PeerReplicas {
     ) -> Result<(Vec<PackedSeries>, Completeness), ReadError> {
         let request = request_of(selection, slot);
         let send = |requests| self.send(node, requests, &selection.budget, slot);
-        if self.reads.is_some() && self.cluster.state().joins_selects() {
-            return slot.calls.select(node, request, send).await;
-        }
-        Calls::default().select(node, request, send).await
+        slot.calls.select(node, request, send).await
     }
 
     async fn labels(
@@ -172,16 +128,6 @@ impl RemoteReplicas for PeerReplicas {
         let answer = self.restarts.learn(node, answer);
         budget.take(answer.values.iter().map(|value| value.len() as u64).sum())?;
         Ok((answer.values.into_iter().collect(), completeness_in(answer.completeness)))
-    }
-
-    async fn metadata(
-        &self,
-        node: NodeId,
-        tenants: &[Matcher],
-    ) -> Result<(Vec<FamilyMetadata>, Completeness), ReadError> {
-        let all = MetadataSelection::of(tenants.to_vec());
-        let (page, completeness) = self.metadata_page(node, &all).await?;
-        Ok((page.families, completeness))
     }
 
     async fn metadata_page(
@@ -216,11 +162,12 @@ impl RemoteReplicas for PeerReplicas {
         selection: &Selection,
         since: Option<ChangeToken>,
     ) -> Result<(Option<NodeChanges>, Completeness), ReadError> {
-        let ask = self.changes.ok_or_else(|| ReadError::Unavailable(NO_CHANGES.to_owned()))?;
         let Selection { start_ms, end_ms, .. } = *selection;
         let tenants = matchers_out(&selection.tenants);
         let request = SelectRequest { tenants, start_ms, end_ms, ..SelectRequest::default() };
-        Ok(self.restarts.learn(node, ask(&self.cluster, node, request, since).await?))
+        Ok(self
+            .restarts
+            .learn(node, super::changes::ask(&self.cluster, node, request, since).await?))
     }
 
     fn restarted_ms(&self, node: NodeId) -> i64 {
@@ -246,11 +193,7 @@ impl RemoteReplicas for PeerReplicas {
             let request = HeadSeriesRequest { header: Some(header), ..request.clone() };
             async move { client.head_series(request).await }
         });
-        let answer = call.await.map_err(|status| match status.code() {
-            tonic::Code::Unimplemented => ReadError::Unavailable(NO_HEAD_PAGES.to_owned()),
-            _ => ReadError::from(status),
-        });
-        let answer = answer?.into_inner();
+        let answer = call.await?.into_inner();
         Ok((answer.page, completeness_in(answer.completeness)))
     }
 }

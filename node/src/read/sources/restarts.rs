@@ -41,7 +41,7 @@ impl Restarts {
         response
     }
 
-    /// Records a peer's restart header. Older releases send none, and are never relied on alone.
+    /// Records a peer's restart header. A peer without one is never relied on alone.
     pub(crate) fn learn<T>(&self, node: NodeId, response: Response<T>) -> T {
         let header = response.metadata().get(HEADER);
         let last_ms = header.and_then(|value| value.to_str().ok()?.parse().ok());

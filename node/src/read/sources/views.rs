@@ -109,10 +109,6 @@ impl Views for ClusterViews {
         self.0.state().corrected_ms(tenant.as_str(), times.start_ms, times.end_ms)
     }
 
-    fn stores_exemplars(&self) -> bool {
-        self.0.state().stores_histograms()
-    }
-
     fn has_bucket(&self) -> bool {
         self.0.state().bucket().is_some()
     }

@@ -153,10 +153,6 @@ impl<'a> SeriesWriter<'a> {
         if let Err(invalid) = histogram.normalise(self.rules.limits.histogram_buckets_max) {
             return self.reject_histogram(&invalid);
         }
-        if !self.rules.is_updated {
-            self.request.deferred.histograms += 1;
-            return;
-        }
         if self.request.histograms.bytes() > self.rules.histogram_bytes_max {
             // The request fails as too large. Until then it must not grow.
             return;
@@ -259,10 +255,6 @@ impl<'a> SeriesWriter<'a> {
         };
         if self.is_erased(time_ms) {
             self.request.dropped.exemplars += 1;
-            return;
-        }
-        if !self.rules.is_updated {
-            self.request.deferred.exemplars += 1;
             return;
         }
         let request = &mut *self.request;

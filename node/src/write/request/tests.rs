@@ -117,28 +117,3 @@ fn a_series_without_a_name_is_invalid() {
     let reencoded = request.reencoded(&BTreeSet::from([0, 1]), 7, &Aliases::default());
     assert_eq!((reencoded.series(), reencoded.rejections.count), (0, 2));
 }
-
-#[test]
-fn until_all_nodes_are_updated_floats_are_kept_and_histograms_wait() {
-    let series = labels(&[("__name__", "m")]);
-    let mut writer = RequestWriter::default();
-    writer.series(&series, &[(1, 1.0)]);
-    writer.histograms(&series, &[(2, proto::histogram::FlatHistogram::default())]);
-    writer.exemplars(&series, &[Exemplar { timestamp_ms: 1, value: 1.0, labels: Labels::empty() }]);
-    let rules = SeriesRules {
-        erased: None,
-        erased_until_ms: i64::MIN,
-        hasher: &SeriesHasher::new(7),
-        accepted: ALL,
-        limits: &TenantLimits::default(),
-        adds_zeros: true,
-        is_updated: false,
-        needs_keys: true,
-        histogram_bytes_max: usize::MAX,
-    };
-    let mut request = Request::empty(TenantName::new("a").unwrap());
-    request.take_version_1(&Bytes::copy_from_slice(writer.as_bytes()), &rules, None).unwrap();
-    assert_eq!((request.samples(), request.histograms(), request.exemplars()), (1, 0, 0));
-    assert_eq!((request.deferred.histograms, request.deferred.exemplars), (1, 0));
-    assert_eq!((request.rejections.count, request.rejections.exemplars.count), (0, 1));
-}

@@ -16,10 +16,9 @@ use tokio::time::{Instant, sleep_until};
 
 use super::stage::{ReplicaReply, Stage};
 use super::{Attempt, Router};
-use crate::codes::Code;
 use crate::config::value::size_text;
 use crate::write::outcome::{Rejections, Unavailable, WriteOutcome};
-use crate::write::replica::ReplicaReport;
+use crate::write::replica::{ReplicaError, ReplicaReport};
 use crate::write::request::{Request, Sent, shown};
 use crate::write::tally::Decision;
 
@@ -147,7 +146,7 @@ impl<'a> Progress<'a> {
     fn judge_new_series(&mut self) -> bool {
         let Attempt { request, view, .. } = &**self.attempt;
         let start = proto::ids::tenant_start(view.seed);
-        let routes = request.routes_in(&view.ring);
+        let routes = request.routes();
         let group_of = |series: u32| {
             &view.ring.groups[view.ring.group_of(routes[series as usize], start, view.width)]
         };
@@ -191,7 +190,7 @@ impl<'a> Progress<'a> {
                 self.takers.push((node, reply.groups.clone()));
                 self.record_report(node, report);
             }
-            Err(error) if Code::MaxTenants.is_in(&error.0) => {
+            Err(error @ ReplicaError::TooManyTenants(_)) => {
                 self.last_error = format!("node {node}: {error}, and other nodes are down");
                 self.without_room.insert(node, format!("node {node}: {error}"));
             }
@@ -202,26 +201,25 @@ impl<'a> Progress<'a> {
     }
 
     fn record_report(&mut self, node: NodeId, report: ReplicaReport) {
-        let ReplicaReport { outcome, metric_refusals } = report;
-        self.conflicts.extend(outcome.conflicts);
-        for (series, refusal) in metric_refusals {
+        self.conflicts.extend(report.conflicts);
+        for (series, refusal) in report.metric_refusals {
             self.series.entry(series).or_default().of_metric = Some(refusal);
         }
-        for series in outcome.unknown {
+        for series in report.unknown {
             self.series.entry(series).or_default().is_unknown = true;
         }
-        if outcome.over_share {
+        if report.over_share {
             self.full_heads.insert(node);
         }
-        for series in outcome.over_quota {
+        for series in report.over_quota {
             self.series.entry(series).or_default().over_quota.insert(node);
         }
-        self.refused = self.refused.max(outcome.refused);
-        if !outcome.over_limit.is_empty() {
-            let count = outcome.over_limit.len();
+        self.refused = self.refused.max(report.refused);
+        if !report.over_limit.is_empty() {
+            let count = report.over_limit.len();
             self.last_error = format!("node {node}: its head has no room for {count} series");
         }
-        for series in outcome.over_limit {
+        for series in report.over_limit {
             let state = self.series.entry(series).or_default();
             state.is_due = true;
             state.full.insert(node);
@@ -305,8 +303,10 @@ impl<'a> Progress<'a> {
 
     fn exhausted(&self) -> Unavailable {
         let needed = self.attempt.view.ring.ack_copies;
-        let last = self.lasting_error().unwrap_or(&self.last_error).clone();
-        Unavailable::Exhausted { needed, last }
+        match self.lasting_error().cloned() {
+            Some(last) => Unavailable::TooManyTenants { needed, last },
+            None => Unavailable::Exhausted { needed, last: self.last_error.clone() },
+        }
     }
 
     /// The error of `max_tenants`, unless the return of a node that has the tenant would end it.

@@ -49,11 +49,11 @@ pub(super) async fn send(
     let exemplars = (request.exemplars() > 0).then(|| request.exemplar_batch(epoch));
     let records =
         metadata.map(Record::Metadata).into_iter().chain(exemplars.map(Record::Exemplars));
-    let others = try_join_all(records.map(|one| replicas.store(ask.node, &view.ring.name, one)));
+    let others = try_join_all(records.map(|one| replicas.store(ask.node, one)));
     // At once, so that they can share an fsync.
     let (others, mut report) =
         try_join(others, send_samples(replicas, attempt, contents, ask)).await?;
-    report.outcome.refused = others.iter().map(|other| other.outcome.refused).sum();
+    report.refused = others.iter().map(|other| other.refused).sum();
     Ok(report)
 }
 
@@ -71,8 +71,8 @@ async fn send_samples(
         return Ok(report);
     }
     let record = Record::Samples(attempt.request.batch(&series, ring.epoch));
-    report.add(&replicas.store(ask.node, &ring.name, record).await?, &series)?;
-    if !report.outcome.unknown.is_empty() {
+    report.add(&replicas.store(ask.node, record).await?, &series)?;
+    if !report.unknown.is_empty() {
         introduce(replicas, attempt, contents, ask.node, &mut report).await?;
     }
     Ok(report)
@@ -88,7 +88,7 @@ async fn introduce(
     report: &mut ReplicaReport,
 ) -> Result<(), ReplicaError> {
     let Attempt { request, view, .. } = attempt;
-    let mut unknown = std::mem::take(&mut report.outcome.unknown).into_iter();
+    let mut unknown = std::mem::take(&mut report.unknown).into_iter();
     while unknown.len() > 0 {
         let mut new = Vec::new();
         let mut copies = Vec::new();
@@ -97,7 +97,7 @@ async fn introduce(
             && let Some(index) = unknown.next()
         {
             let Some(labels) = request.canonical_labels(index as usize) else {
-                report.outcome.unknown.push(index);
+                report.unknown.push(index);
                 continue;
             };
             bytes += labels.as_bytes().len();
@@ -112,10 +112,10 @@ async fn introduce(
             let mut batch = request.batch(&series, view.ring.epoch);
             batch.labels = (0..).zip(found.into_iter().map(|(_, labels)| labels)).collect();
             batch.beyond_quota = beyond_quota;
-            let introduced = replicas.store(node, &view.ring.name, Record::Samples(batch)).await?;
-            if !introduced.outcome.unknown.is_empty() {
+            let introduced = replicas.store(node, Record::Samples(batch)).await?;
+            if !introduced.unknown.is_empty() {
                 let text = "it does not know series whose labels it was just sent";
-                return Err(ReplicaError(text.to_owned()));
+                return Err(ReplicaError::Unavailable(text.to_owned()));
             }
             report.add(&introduced, &series)?;
         }

@@ -47,7 +47,7 @@ impl Stage {
     pub(super) fn first(router: &Router, attempt: &Arc<Attempt>) -> Stage {
         let View { ring, seed, width, .. } = &attempt.view;
         let start = proto::ids::tenant_start(*seed);
-        let mut split = ring.split(attempt.request.routes_in(ring), start, *width);
+        let mut split = ring.split(attempt.request.routes(), start, *width);
         let metadata = !attempt.request.metadata.is_empty() || attempt.request.exemplars() > 0;
         if metadata {
             let group = ring.group_of(metadata_id(*seed), start, *width);
@@ -76,8 +76,7 @@ impl Stage {
         let mut known = BTreeSet::new();
         for (series, state) in states.iter().filter(|(_, state)| state.is_due) {
             known.extend(state.is_known.then_some(*series));
-            let group =
-                ring.group_of(attempt.request.routes_in(ring)[*series as usize], start, *width);
+            let group = ring.group_of(attempt.request.routes()[*series as usize], start, *width);
             split.entry((group, &state.full)).or_default().push(*series);
         }
         let slow = router.slow.passed_over();

@@ -12,7 +12,7 @@ use super::*;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::limits::LABEL_LIMITS;
 use crate::write::outcome::Rejections;
-use crate::write::replica::{ReplicaError, ReplicaOutcome};
+use crate::write::replica::{ReplicaError, ReplicaReport};
 use crate::write::request::AcceptedTime;
 
 /// How a scripted node behaves.
@@ -37,15 +37,10 @@ struct Scripted {
 }
 
 impl Scripted {
-    fn append_samples(
-        &self,
-        node: NodeId,
-        batch: &SampleBatch,
-        behaviour: &Node,
-    ) -> ReplicaOutcome {
+    fn append_samples(&self, node: NodeId, batch: &SampleBatch, behaviour: &Node) -> ReplicaReport {
         let mut known = self.known.lock();
         let series = known.entry(node).or_default();
-        let mut outcome = ReplicaOutcome::default();
+        let mut outcome = ReplicaReport::default();
         let is_at_limit = matches!(behaviour, Node::AtLimit) && !batch.beyond_quota;
         for (index, _) in &batch.labels {
             let id = batch.ids[*index as usize];
@@ -88,22 +83,26 @@ impl Scripted {
 
 #[async_trait]
 impl Replicas for Scripted {
-    async fn append(
-        &self,
-        node: NodeId,
-        _ring: &str,
-        record: Record,
-    ) -> Result<ReplicaOutcome, ReplicaError> {
+    async fn store(&self, node: NodeId, record: Record) -> Result<ReplicaReport, ReplicaError> {
         let behaviour = self.nodes.lock().get(&node).cloned().unwrap_or(Node::Healthy);
         match behaviour {
-            Node::Refuses => return Err(ReplicaError("scripted".to_owned())),
+            Node::Refuses => return Err(ReplicaError::Unavailable("scripted".to_owned())),
             Node::Hangs => std::future::pending().await,
             Node::Healthy | Node::Full(_) | Node::AtLimit => {}
         }
         match record {
             Record::Samples(batch) => Ok(self.append_samples(node, &batch, &behaviour)),
-            Record::Metadata(_) | Record::Exemplars(_) => Ok(ReplicaOutcome::default()),
+            Record::Metadata(_) | Record::Exemplars(_) => Ok(ReplicaReport::default()),
         }
+    }
+
+    async fn newest(
+        &self,
+        _: NodeId,
+        _: &TenantName,
+        _: &[SeriesId],
+    ) -> Result<Vec<(u32, i64)>, ReplicaError> {
+        Ok(Vec::new())
     }
 }
 
@@ -129,7 +128,7 @@ impl Routing for FixedRouting {
         Ok(view)
     }
 
-    fn is_current(&self, ring: &RingView) -> bool {
+    fn is_current(&self, _: &TenantName, ring: &RingView) -> bool {
         let mut epochs = self.epochs.lock();
         if epochs.len() > 1 {
             epochs.remove(0);
@@ -154,6 +153,10 @@ impl Routing for FixedRouting {
 
     async fn await_shares(&self) {
         tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+
+    async fn view_by(&self, tenant: &TenantName, _deadline: Instant) -> Result<View, Unavailable> {
+        self.view(tenant).await
     }
 }
 

@@ -192,9 +192,7 @@ impl Run {
         if self.random.percent(30) { self.spill() } else { Ok(()) }
     }
 
-    /// Until the first spill the head writes the checkpoints of 0.4, as during an upgrade.
     fn spill(&mut self) -> Result<()> {
-        self.node.head.write_chunk_files();
         let spilled = self.node.head.spill();
         self.answer("spilling", spilled)?;
         self.trace.event(format!("{} bytes are spilled", self.node.head.spilled_bytes()));

@@ -111,16 +111,3 @@ fn growth_before_the_head_knows_the_time_is_not_forgotten() {
     offer(&mut counts, &[1], 700, i64::MIN);
     assert_eq!(offer(&mut counts, &[1], 10, 0), 0);
 }
-
-#[test]
-fn only_the_timestamps_of_refusals_are_read_as_refusals() {
-    for limit in [MetricLimit::Series, MetricLimit::Exploding] {
-        for label in [None, Some(0), Some(255)] {
-            let refusal = MetricRefusal { limit, label };
-            assert_eq!(MetricRefusal::of_timestamp(refusal.timestamp()), Some(refusal));
-        }
-    }
-    for time_ms in [i64::MIN, i64::MIN + 0x800, -1, 0, 0x400, i64::MAX] {
-        assert_eq!(MetricRefusal::of_timestamp(time_ms), None);
-    }
-}

@@ -5,6 +5,7 @@ use proto::{MetadataEntry, MetricType};
 
 use super::*;
 use crate::block::tests::noise;
+use crate::head::MetricLimits;
 use crate::head::Quota;
 use crate::head::options::*;
 
@@ -122,6 +123,34 @@ impl Quota for ThreeForA {
     }
 
     fn note_series(&self, _: &TenantName, _: &proto::Labels) {}
+
+    fn metric_limits(&self, _tenant: &TenantName) -> MetricLimits {
+        MetricLimits::NONE
+    }
+
+    fn is_exempt(&self, _tenant: &TenantName, _metric: &str) -> bool {
+        false
+    }
+
+    fn results_of(&self, _tenant: &TenantName, _source: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn is_made_from(&self, _tenant: &TenantName, _series: &Labels, _source: &str) -> bool {
+        false
+    }
+
+    fn counts_copy(&self, _tenant: &TenantName, _labels: &Labels) -> bool {
+        true
+    }
+
+    fn is_foreign(&self, _tenant: &TenantName, _labels: &[u8]) -> bool {
+        false
+    }
+
+    fn is_deleted(&self, _tenant: &TenantName) -> bool {
+        false
+    }
 }
 
 #[test]

@@ -102,12 +102,6 @@ fn value(number: u8) -> f64 {
     [1.0, -2.5, 1e300, f64::from_bits(proto::STALE_NAN_BITS)][usize::from(number)]
 }
 
-fn open(files: &MemoryFiles) -> Head {
-    let head = open_with_long_frames(files, options());
-    head.write_short_frames();
-    head
-}
-
 /// The head, the model, and the model as of the last commit.
 struct World {
     files: MemoryFiles,
@@ -162,7 +156,6 @@ impl World {
             }
             Operation::Drop(choice) => self.drop_part(choice),
             Operation::Spill => {
-                self.head.write_chunk_files();
                 self.head.spill().unwrap();
             }
             Operation::Checkpoint => {

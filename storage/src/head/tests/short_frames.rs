@@ -22,12 +22,13 @@ fn append(head: &Head, name: &str, id: u128, t: i64) -> u64 {
 }
 
 #[test]
-fn frames_stay_long_until_the_head_is_told() {
-    let head = open_with_long_frames(&MemoryFiles::default(), options());
+fn the_frame_of_a_known_series_is_short() {
+    let head = open(&MemoryFiles::default());
     append(&head, "a", 4, 1);
-    let long = append(&head, "a", 4, 2);
-    head.write_short_frames();
-    assert!(append(&head, "a", 4, 3) * 2 < long);
+    let mut long = Vec::new();
+    proto::record::Record::Samples(without_labels(batch("a", &[(4, &[(2, 4.0)])])))
+        .encode(&mut long);
+    assert!(append(&head, "a", 4, 2) * 2 < long.len() as u64);
 }
 
 #[test]

@@ -83,11 +83,11 @@ fn memory_and_checkpoints_do_not_grow_with_the_samples() {
 #[test]
 fn a_head_that_may_go_back_to_an_earlier_release_writes_no_chunk_file() {
     let files = MemoryFiles::default();
-    let head = open_with_long_frames(&files, options());
+    let head = open_with(&files, options());
     write(&head, "a", 0..500);
     head.spill().unwrap();
     checkpoint(&head);
-    let head = open_with_long_frames(&files, options());
+    let head = open_with(&files, options());
     head.spill().unwrap();
     assert_eq!(chunk_files(&files), Vec::<PathBuf>::new());
     assert_whole(&head, 500);
@@ -115,7 +115,7 @@ fn new_series_are_worth_a_checkpoint_although_their_records_are_small() {
 #[test]
 fn a_checkpoint_right_after_a_start_keeps_the_spilled_chunks() {
     let (files, _) = spilled();
-    checkpoint(&open_with_long_frames(&files, options()));
+    checkpoint(&open_with(&files, options()));
     assert_whole(&open(&files), 500);
 }
 

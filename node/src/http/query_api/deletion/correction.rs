@@ -46,11 +46,7 @@ impl Call<'_> {
         times: TimeRange,
     ) -> Result<(), ApiError> {
         let state = self.edge.cluster.state();
-        if !state.corrects_series() {
-            return Err(ApiError::conflict(
-                "some nodes run an earlier release: upgrade them first",
-            ));
-        } else if state.members.len() > 1 && !self.edge.cluster.has_bucket() {
+        if state.members.len() > 1 && !self.edge.cluster.has_bucket() {
             return Err(ApiError::conflict("a correction needs a bucket that all nodes share"));
         }
         let replica_labels = &self.api.parts().settings.replica_labels;

@@ -9,7 +9,7 @@ use crate::read::notices::{Notice, NoticeEffect, Notices, ReaderKind};
 
 /// Each value is a JSON array of a [`Caveat`] and a text. Without caveats, one value is empty.
 pub(crate) const CAVEATS_HEADER: &str = "x-granary-caveats";
-/// Version 0.6 lacks it. It changes the labels of an export, and does not check its counters.
+/// `granary export` of 0.7.0 warns if it is missing.
 pub(crate) const VERBATIM_HEADER: &str = "x-granary-verbatim";
 const TEXT_CHARS_MAX: usize = 400;
 

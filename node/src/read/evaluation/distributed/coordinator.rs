@@ -23,8 +23,8 @@ use super::assignment::assign;
 use super::history::{StepRange, is_forced};
 use super::task::take;
 use super::{PartSender, history};
-use crate::codes::Code;
-use crate::read::context::shards::{SERIES_MAY_MERGE, ShardShare};
+use crate::client::peers::reads_client_of;
+use crate::read::context::shards::ShardShare;
 use crate::read::context::{BucketShare, TimeRange};
 use crate::read::evaluation::workspace::QuerySpace;
 use crate::read::select::{Locations, locate};
@@ -52,11 +52,7 @@ pub(super) enum Stopped {
 impl<E: Into<QueryError>> From<E> for Stopped {
     fn from(error: E) -> Stopped {
         match error.into() {
-            QueryError::Source(SourceError::Internal(text))
-                if Code::SeriesMayMerge.is_in(&text) =>
-            {
-                Stopped::Declined(SERIES_MAY_MERGE)
-            }
+            QueryError::Source(SourceError::Indivisible(why)) => Stopped::Declined(why),
             QueryError::Limit(_) | QueryError::Source(SourceError::Limit(_)) => {
                 Stopped::Declined("its parts exceeded a limit")
             }
@@ -110,7 +106,7 @@ impl Coordinator<'_> {
     }
 
     pub(super) fn client(&self, node: NodeId) -> Result<PeerReadsClient<Channel>, Status> {
-        let client = (self.distributor.client)(&self.distributor.cluster, node);
+        let client = reads_client_of(&self.distributor.cluster, node);
         client.ok_or_else(|| Status::unavailable("it has no address"))
     }
 

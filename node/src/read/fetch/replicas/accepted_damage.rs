@@ -42,7 +42,9 @@ impl AcceptedDamage {
             }
             let damaged = damaged.iter().map(|node| view.name_of(*node));
             let causes = failed.iter().map(|node| match reads.get(node) {
-                Some(ReplicaRead::Lacking(why)) => format!("{} ({why})", view.name_of(*node)),
+                Some(ReplicaRead::Lacking(why) | ReplicaRead::Damaged(why)) => {
+                    format!("{} ({why})", view.name_of(*node))
+                }
                 Some(ReplicaRead::Full(_)) | None => view.name_of(*node),
             });
             let why = format!(

@@ -18,7 +18,6 @@ use super::completeness::{
     BucketRead, ReplicaRead, judge_in, lacks_only_lost, needed_until_ms, ring_needed_until_ms,
 };
 use super::coverage::{CallRound, NextMove, ReadCoverage};
-use crate::codes::Code;
 use crate::read::context::{
     BucketShare, Completeness, Fetched, LocalReplica, Notice, QuerySlot, ReadContext, ReadError,
     ReadView, RingReplicas, Sources, TenantView, TimeRange,
@@ -285,7 +284,9 @@ impl<'c> ReplicaSet<'c> {
                 round.restarted.extend(self.has_restarted(node, coverage.times).then_some(node));
                 match replica_read(&reply) {
                     ReplicaRead::Full(ms) => round.has_deleted |= ms > coverage.times.start_ms,
-                    ReplicaRead::Lacking(_) => drop(round.failed.insert(node)),
+                    ReplicaRead::Lacking(_) | ReplicaRead::Damaged(_) => {
+                        drop(round.failed.insert(node))
+                    }
                 }
             }
             replies.push((number, (source, reply)));
@@ -348,16 +349,19 @@ impl<'c> ReplicaSet<'c> {
                 if let Some(basis) = self.slot.basis().filter(|_| is_replica) {
                     basis.lock().nodes.insert(node);
                 }
-                damaged.extend(Code::DamagedData.is_in(&completeness.reason).then_some(node));
+                damaged.extend(completeness.is_damaged.then_some(node));
             }
             match (source, replica_read(&reply)) {
                 (SourceId::Bucket, ReplicaRead::Full(_)) => {}
-                (SourceId::Bucket, ReplicaRead::Lacking(why)) => bucket = BucketRead::Lacking(why),
+                (SourceId::Bucket, ReplicaRead::Lacking(why) | ReplicaRead::Damaged(why)) => {
+                    bucket = BucketRead::Lacking(why)
+                }
                 (SourceId::Node(node), read) => drop(replicas.insert(node, read)),
             }
             match reply {
                 Ok((part, _)) => parts.push(part),
                 Err(error @ ReadError::Limit(_)) => return Err(self.refused(error)),
+                Err(error @ ReadError::SeriesMayMerge) => return Err(error),
                 Err(error @ ReadError::Busy(_)) => busy = Some(error),
                 // The checks below report these failures if they matter.
                 Err(ReadError::Unavailable(_) | ReadError::Damaged(_) | ReadError::Canceled) => {}
@@ -422,6 +426,9 @@ fn replica_read<T>(reply: &SourceReply<T>) -> ReplicaRead {
     match reply {
         Ok((_, completeness)) if completeness.complete => {
             ReplicaRead::Full(completeness.kept_since_ms)
+        }
+        Ok((_, completeness)) if completeness.is_damaged => {
+            ReplicaRead::Damaged(completeness.reason.clone())
         }
         Ok((_, completeness)) => ReplicaRead::Lacking(completeness.reason.clone()),
         Err(error) => {

@@ -12,7 +12,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster::Domains;
 use proto::NodeId;
 
-use crate::codes::Code;
 use crate::read::context::{Notice, ReadView, RingReplicas, TimeRange};
 
 /// The outcome of reading a replica.
@@ -23,6 +22,8 @@ pub enum ReplicaRead {
     Full(i64),
     /// The replica did not respond, or its response may lack something; the text says why.
     Lacking(String),
+    /// It has returned all that damage has left of its data.
+    Damaged(String),
 }
 
 /// The outcome of reading the bucket.
@@ -62,7 +63,7 @@ pub(crate) fn ring_needed_until_ms(
     for node in &ring.nodes {
         match answers.get(node) {
             Some(ReplicaRead::Full(since_ms)) => needed_ms = needed_ms.max(Some(*since_ms)),
-            Some(ReplicaRead::Lacking(_)) | None => silent.push(*node),
+            Some(ReplicaRead::Lacking(_) | ReplicaRead::Damaged(_)) | None => silent.push(*node),
         }
     }
     // W failed domains may be the only ones that had a sample. So may fewer, if the other copies
@@ -164,7 +165,7 @@ fn judge_ring(
     for node in &ring.nodes {
         match answers.get(node) {
             Some(ReplicaRead::Full(_)) => {}
-            Some(ReplicaRead::Lacking(why)) => {
+            Some(ReplicaRead::Lacking(why) | ReplicaRead::Damaged(why)) => {
                 lacking.push(format!("{} ({why})", view.name_of(*node)));
             }
             None if ring.lost.contains(node) => {
@@ -173,9 +174,8 @@ fn judge_ring(
             None => lacking.push(format!("{} (it was not asked)", view.name_of(*node))),
         }
     }
-    let damaged = ring.nodes.iter().filter(|node| {
-        matches!(answers.get(node), Some(ReplicaRead::Lacking(why)) if Code::DamagedData.is_in(why))
-    });
+    let damaged =
+        ring.nodes.iter().filter(|node| matches!(answers.get(node), Some(ReplicaRead::Damaged(_))));
     let gone = BTreeSet::from_iter(damaged.chain(&ring.lost).copied());
     let remedy = if domains.count(gone) >= ring.ack_copies.max(1) {
         format!("`granary ring accept-loss {}` accepts the loss", ring.name)

@@ -34,7 +34,7 @@ const BATCH_BYTES: usize = 256 << 10;
 /// Overhead charged per message, so that an endless stream of empty ones exhausts the budget.
 const MESSAGE_BYTES: usize = 64;
 
-/// The warning for [`EndpointReach::OnlyWarn`]. Version 0.5 looks for these words.
+/// The warning for [`EndpointReach::OnlyWarn`].
 const NOT_DELETED: &str =
     "may have such series too. They are not deleted, and queries still show them";
 
@@ -236,7 +236,9 @@ impl StoresRead<'_> {
                     store.address
                 )));
             }
-            Err(error @ (ReadError::Busy(_) | ReadError::Canceled)) => return Err(error),
+            Err(error @ (ReadError::Busy(_) | ReadError::Canceled | ReadError::SeriesMayMerge)) => {
+                return Err(error);
+            }
         };
         if planted!("hide-failed-endpoint") {
             return Ok(StoreReply::default());

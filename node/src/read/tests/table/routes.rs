@@ -27,8 +27,8 @@ use crate::server::access::Access;
 use crate::tenants::label_policy::Restriction;
 use crate::tenants::users::{Caller, Tenants};
 use crate::thanos::StoreApi;
-use crate::thanos::rpc::SeriesRequest;
-use crate::thanos::rpc::store_server::Store;
+use proto::thanos::SeriesRequest;
+use proto::thanos::store_server::Store;
 
 const START_MS: i64 = NOW_MS - 300_000;
 

@@ -6,7 +6,7 @@ use proto::record::RECORD_BYTES_MAX;
 use proto::rpc::peer_client::PeerClient;
 use proto::rpc::peer_reads_client::PeerReadsClient;
 
-use super::rpc::peer_writes_client::PeerWritesClient;
+use proto::rpc::peer_writes_client::PeerWritesClient;
 
 /// Largest message between nodes in bytes, both ways. It has room for the largest record, also if
 /// compression makes that larger.
@@ -22,7 +22,6 @@ pub fn client_of(cluster: &Cluster, node: NodeId) -> Option<PeerClient<Channel>>
     )
 }
 
-/// A client for the reads that nodes serve from version 8 of the cluster state on.
 pub(crate) fn reads_client_of(cluster: &Cluster, node: NodeId) -> Option<PeerReadsClient<Channel>> {
     let client = PeerReadsClient::new(cluster.channel(node)?);
     Some(
@@ -32,8 +31,7 @@ pub(crate) fn reads_client_of(cluster: &Cluster, node: NodeId) -> Option<PeerRea
     )
 }
 
-/// A client for the writes that nodes serve from version 9 of the cluster state on.
-pub(super) fn writes_client_of(
+pub(crate) fn writes_client_of(
     cluster: &Cluster,
     node: NodeId,
 ) -> Option<PeerWritesClient<Channel>> {

@@ -1,12 +1,47 @@
-//! What happened to lost nodes at version 0 of the agreed state. Logs that earlier builds wrote are
-//! applied like this.
+//! The rules of earlier [versions](ClusterState::version). Stored Raft logs must replay to the
+//! state that they gave then. A new cluster begins at version 0 too.
+//!
+//! | From | Nodes |
+//! |--:|---|
+//! | 1 | go through the states of `steps` |
+//! | 2 | heal damage, and change the number of copies |
+//! | 3 | adopt the blocks of others |
+//! | 4 | share lists of the bucket |
+//! | 5 | share settings, record changes of routes, take routes from a file and delete tenants |
+//! | 6 | store histograms and exemplars, and keep rules |
+//! | 7 | keep a backup in the bucket |
+//! | 8 | count zones as failure domains, place tenants on a few nodes, and delete series |
+//! | 9 | write through the service `PeerWrites` |
+//! | 10 | record runs and takeovers of the bucket |
+//! | 11 | send short ids, elect the servers of HA pairs, and keep series by selector |
+//! | 12 | record the copies and endpoints that their flags ask for, and elect no servers |
 
 use proto::NodeId;
 
-use super::Outcome;
-use crate::state::{ClusterState, Member, MemberState, Times};
+use super::apply::Outcome;
+use super::{ClusterState, Member, MemberState, Times};
 
 impl ClusterState {
+    pub(super) fn has_steps(&self) -> bool {
+        self.version >= 1
+    }
+
+    pub(super) fn heals_damage(&self) -> bool {
+        self.version >= 2
+    }
+
+    pub(super) fn shares_settings(&self) -> bool {
+        self.version >= 5
+    }
+
+    pub(super) fn knows_zones(&self) -> bool {
+        self.version >= 8
+    }
+
+    pub(super) fn records_custody(&self) -> bool {
+        self.version >= 10
+    }
+
     /// Nodes did not record since when members are lost. They count as lost since now.
     pub(super) fn leave_version_0(&mut self, index: u64, unshipped: Times) {
         for member in self.members.values_mut().filter(|m| m.state == MemberState::Lost) {
