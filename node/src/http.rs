@@ -8,6 +8,7 @@ pub(crate) mod overview;
 pub(crate) mod profile;
 pub mod query_api;
 pub mod receive;
+pub mod responses;
 pub mod starting;
 pub(crate) mod tenant;
 

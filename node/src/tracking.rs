@@ -115,7 +115,7 @@ pub(crate) struct Report {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct Resources {
+pub struct Resources {
     pub memory_bytes: u64,
     pub memory_limit_bytes: Option<u64>,
     /// Of blocks, journal and head.

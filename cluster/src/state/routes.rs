@@ -35,7 +35,7 @@ pub struct GlobRoute {
 }
 
 /// Where the route of a tenant comes from.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RouteSource {
     /// `granary tenant route`

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::ArgMatches;
-use proto::NodeId;
 use reqwest::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
 use reqwest::{Response, Url};
 use serde::Deserialize;
@@ -31,34 +30,6 @@ pub(super) struct ApiResponse<T> {
     pub(super) data: T,
     #[serde(default)]
     pub(super) warnings: Vec<String>,
-}
-
-/// Id of a node or a cluster. Nodes write it as text; a number means the same in hexadecimal.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(from = "WrittenId")]
-pub(super) struct Id(String);
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum WrittenId {
-    Text(String),
-    Number(u64),
-}
-
-impl From<WrittenId> for Id {
-    fn from(written: WrittenId) -> Id {
-        match written {
-            WrittenId::Text(text) => Id(text),
-            WrittenId::Number(number) => Id(NodeId(number).to_string()),
-        }
-    }
-}
-
-impl Id {
-    /// The id as it is printed.
-    pub fn as_str(&self) -> &str {
-        &self.0
-    }
 }
 
 /// What a command asks, and how it prints the answer.
@@ -302,13 +273,6 @@ pub(super) fn saved_session(node: &Url) -> HeaderMap {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn ids_may_be_numbers() {
-        let ids: Vec<Id> = serde_json::from_str(r#"["00ff", 255]"#).expect("valid");
-        assert_eq!(ids[0].as_str(), "00ff");
-        assert_eq!(ids[1].as_str(), "00000000000000ff");
-    }
 
     fn origin(text: &str) -> String {
         url_of("--node", text).expect(text).origin().ascii_serialization()

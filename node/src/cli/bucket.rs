@@ -4,7 +4,6 @@ use std::path::Path;
 
 use clap::{Arg, ArgMatches};
 use query::functions::rfc3339;
-use serde::Deserialize;
 use storage::block::BlockMeta;
 use storage::bucket::{Inspected, StoredBlock, inspect_block, list_blocks, verify_bucket};
 use storage::objstore::{Bucket, ObjstoreConfig, Provider};
@@ -16,52 +15,13 @@ use super::progress::Bar;
 use super::restore::{TO_BE_DELETED, section};
 use super::settings::read_file;
 use super::{CliError, chosen};
+use crate::http::responses::bucket::{Adopted, BucketOverview};
 use crate::process::Owner;
 
 pub(super) mod check;
 pub(super) mod claim;
 mod own;
 pub(super) mod trash;
-
-/// Answer of `/api/v1/granary/bucket`.
-#[derive(Deserialize)]
-struct Shown {
-    bucket: Option<ShownBucket>,
-    adopted: Option<serde_json::Value>,
-    #[serde(default)]
-    owned: bool,
-    idle: Option<String>,
-    #[serde(default)]
-    set_aside: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct ShownBucket {
-    bucket: String,
-    blocks: u64,
-    left_out: u64,
-    damaged: Vec<(String, String)>,
-    partial: u64,
-    marked: u64,
-    listed_seconds_ago: Option<u64>,
-    error: Option<String>,
-}
-
-/// The response to a command that restarts the delete delay.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct Report {
-    missing: Vec<String>,
-    to_be_deleted: Vec<String>,
-}
-
-impl Report {
-    fn after(&self, text: &str) -> String {
-        text.to_owned()
-            + &section("Missing", &self.missing)
-            + &section(TO_BE_DELETED, &self.to_be_deleted)
-    }
-}
 
 /// What `granary bucket ...` prints.
 pub(super) fn text_of(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<String, CliError> {
@@ -73,8 +33,9 @@ pub(super) fn text_of(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<Str
         ("trash", arguments) => trash::text_of(arguments),
         ("release", arguments) => {
             let question = Question::post(arguments, &["bucket", "release"])?;
-            question.ask(|report: &Report| {
-                report.after("blocks that name no tenant are left out again\n")
+            question.ask(|adopted: &Adopted| {
+                "blocks that name no tenant are left out again\n".to_owned()
+                    + &section(TO_BE_DELETED, &adopted.to_be_deleted)
             })
         }
         ("check", arguments) => check::text_of(arguments, now_ms),
@@ -116,15 +77,15 @@ fn adopt(arguments: &ArgMatches) -> Result<String, CliError> {
     }
     let without = arguments.get_many::<String>("without-label").into_iter().flatten();
     let without: Vec<&str> = without.map(String::as_str).collect();
-    question.with("without", &without.join(",")).ask(|report: &Report| {
-        report.after(
-            "queries find the samples of these blocks as soon as the nodes have listed the bucket: \
-             see `granary bucket show`\n",
-        )
+    question.with("without", &without.join(",")).ask(|adopted: &Adopted| {
+        "queries find the samples of these blocks as soon as the nodes have listed the bucket: \
+             see `granary bucket show`\n"
+            .to_owned()
+            + &section(TO_BE_DELETED, &adopted.to_be_deleted)
     })
 }
 
-fn text(shown: &Shown) -> String {
+fn text(shown: &BucketOverview) -> String {
     let Some(bucket) = &shown.bucket else {
         return "this node has no bucket: --objstore.config names one\n".to_owned();
     };
@@ -141,7 +102,8 @@ fn text(shown: &Shown) -> String {
             bucket.left_out
         ));
     }
-    lines.extend(shown.adopted.as_ref().map(|rule| format!("adopted: {rule}")));
+    lines
+        .extend(shown.adopted.as_ref().map(|rule| format!("adopted: {}", serde_json::json!(rule))));
     lines.extend(shown.owned.then(|| "jobs may change the blocks of others".to_owned()));
     lines.extend(shown.idle.as_ref().map(|why| format!("no job runs: {}", printable(why))));
     for block in &shown.set_aside {
@@ -345,9 +307,10 @@ mod tests {
 
     #[test]
     fn blocks_that_are_left_out_come_with_a_remedy() {
-        let shown: Shown = serde_json::from_str(
+        let shown: BucketOverview = serde_json::from_str(
             r#"{"bucket":{"bucket":"b","blocks":3,"left_out":2,"damaged":[["01X","bad"]],
-            "partial":0,"marked":1,"listed_seconds_ago":5,"error":null},"adopted":null}"#,
+            "partial":0,"marked":1,"listed_seconds_ago":5,"error":null},"adopted":null,
+            "owned":false,"set_aside":[]}"#,
         )
         .expect("valid");
         let text = text(&shown);

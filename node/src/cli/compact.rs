@@ -1,61 +1,22 @@
 //! `granary bucket compact`.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::ArgMatches;
 use query::functions::rfc3339;
-use serde::Deserialize;
-use storage::survey::ForeignSummary;
 
 use super::CliError;
 use super::admin::Question;
 use super::grid::{Grid, printable};
+use crate::http::responses::bucket::{DueJob, JobPlan, ListRequested};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-
-/// Answer of `/api/v1/granary/bucket/plan`.
-#[derive(Deserialize)]
-struct Plan {
-    idle: Option<String>,
-    jobs: usize,
-    next: Vec<Job>,
-    set_aside: Vec<String>,
-    #[serde(default)]
-    mixed: usize,
-    retention_agreed: Option<bool>,
-    listed_ms: i64,
-    #[serde(default)]
-    own: Foreign,
-    #[serde(default)]
-    owned: bool,
-    #[serde(default)]
-    problems: Vec<String>,
-}
-
-#[derive(Default, Deserialize)]
-struct Foreign {
-    tenants: BTreeMap<String, ForeignSummary>,
-}
-
-#[derive(Deserialize)]
-struct Job {
-    kind: String,
-    tenant: String,
-    start_ms: i64,
-    blocks: usize,
-}
-
-/// Answer of `/api/v1/granary/bucket/compact`.
-#[derive(Deserialize)]
-struct Asked {
-    since_ms: Option<i64>,
-}
 
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     let question = Question::get(arguments, &["bucket", "plan"])?;
     if arguments.get_flag("now") {
-        let asked: Asked = Question::post(arguments, &["bucket", "compact"])?.answer_of()?;
+        let asked: ListRequested =
+            Question::post(arguments, &["bucket", "compact"])?.answer_of()?;
         wait(&question, asked.since_ms.unwrap_or(0))?;
     }
     question.ask(text)
@@ -65,7 +26,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
 fn wait(question: &Question, since_ms: i64) -> Result<(), CliError> {
     let mut last = String::new();
     loop {
-        let plan: Plan = question.answer_of()?;
+        let plan: JobPlan = question.answer_of()?;
         let progress = match plan.idle {
             Some(why) => return Err(CliError::Failed(format!("no job runs: {}", printable(&why)))),
             None if plan.listed_ms < since_ms => "waits for a list of the bucket".to_owned(),
@@ -80,11 +41,11 @@ fn wait(question: &Question, since_ms: i64) -> Result<(), CliError> {
     }
 }
 
-fn problems(plan: &Plan) -> String {
+fn problems(plan: &JobPlan) -> String {
     plan.problems.iter().map(|problem| printable(problem) + "\n").collect()
 }
 
-fn text(plan: &Plan) -> String {
+fn text(plan: &JobPlan) -> String {
     let mut text = match &plan.idle {
         Some(why) => format!("no job runs: {}\n", printable(why)),
         None => format!("{} jobs are due\n", plan.jobs),
@@ -120,7 +81,7 @@ fn text(plan: &Plan) -> String {
         return text;
     }
     let mut grid = Grid::new(&["JOB", "TENANT", "FROM", "BLOCKS"]);
-    for Job { kind, tenant, start_ms, blocks } in &plan.next {
+    for DueJob { kind, tenant, start_ms, blocks } in &plan.next {
         let from = rfc3339(start_ms.div_euclid(1000));
         grid.row(vec![kind.clone(), tenant.clone(), from, blocks.to_string()]);
     }

@@ -17,7 +17,6 @@ use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
 use journal::files::OsFiles;
 use proto::TenantName;
 use proto::openmetrics::{TimeOptions, TimeUnit};
-use serde::Deserialize;
 use storage::StorageError;
 use storage::bucket::Marker;
 use storage::import::{ExportOptions, Importer, Progress, SORT_BYTES, Target, TextOptions};
@@ -30,6 +29,7 @@ use super::correction::{self, Scope, unchanged};
 use super::grid::printable;
 use super::{CliError, print, times};
 use crate::config::value::{label_name, labels};
+use crate::http::responses::bucket::{BucketOverview, ImportRules};
 use report::Report;
 pub(super) use scratch::Scratch;
 use sources::Source;
@@ -45,23 +45,6 @@ const UNITS: [(&str, TimeUnit); 4] = [
 
 const ROUNDED: &str = "VictoriaMetrics rounds values with more than 12 digits. Where imported \
     samples meet written ones, changes() counts that as a change";
-
-/// Answer of `/api/v1/granary/bucket?tenant=NAME`.
-#[derive(Deserialize)]
-struct Shown {
-    import: Option<ClusterRules>,
-}
-
-#[derive(Deserialize)]
-pub(super) struct ClusterRules {
-    pub cluster: Option<String>,
-    pub tenant_label: String,
-    deleting: bool,
-    /// Raw, 5 minutes and 1 hour; 0 is for ever.
-    pub retention_ms: [i64; 3],
-    #[serde(default)]
-    recorded: Option<Vec<sieving::Recorded>>,
-}
 
 pub(super) fn command() -> Command {
     let arguments = [
@@ -323,12 +306,12 @@ fn text_options(
 pub(super) fn ask_node(
     arguments: &ArgMatches,
     tenant: &TenantName,
-) -> Result<Option<ClusterRules>, CliError> {
+) -> Result<Option<ImportRules>, CliError> {
     if !arguments.contains_id("node") {
         return Ok(None);
     }
     let question = Question::get(arguments, &["bucket"])?.with("tenant", tenant.as_str());
-    let why = match question.answer_of::<Shown>()?.import {
+    let why = match question.answer_of::<BucketOverview>()?.import {
         Some(rules) if !rules.deleting => return Ok(Some(rules)),
         Some(_) => format!("{tenant} is being deleted: wait for the end in `granary tenant ls`"),
         None => "the node of --node has no bucket".to_owned(),
@@ -351,7 +334,7 @@ pub(super) async fn check_bucket(bucket: &Bucket, cluster: &str) -> Result<(), S
 fn target(
     arguments: &ArgMatches,
     tenant: TenantName,
-    rules: Option<&ClusterRules>,
+    rules: Option<&ImportRules>,
 ) -> Result<Target, CliError> {
     let given = arguments.get_one::<String>("receive.tenant-label-name");
     let of_nodes = rules.map(|rules| &rules.tenant_label);

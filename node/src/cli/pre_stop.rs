@@ -8,14 +8,15 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::ArgMatches;
-use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::CliError;
-use super::admin::{Id, Question};
+use super::admin::Question;
 use crate::client::kubernetes::{Pod, SERVICE_ACCOUNT};
 use crate::config::value::duration;
 use crate::config::{LogConfig, LogFormat, LogLevel};
+use crate::http::responses::ring::Rings;
+use crate::http::responses::status::NodeStatus;
 use crate::telemetry;
 
 /// Pause between two looks. A removed node serves nothing, so the pod should end soon after.
@@ -24,42 +25,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Errors in a row until it gives up.
 const ERRORS_MAX: u32 = 60;
-
-/// What counts of `/api/v1/granary/status`.
-#[derive(Deserialize)]
-struct Status {
-    cluster: Cluster,
-}
-
-#[derive(Deserialize)]
-struct Cluster {
-    members: Vec<Member>,
-}
-
-#[derive(Deserialize)]
-struct Member {
-    id: Id,
-    state: String,
-}
-
-/// What counts of `/api/v1/granary/ring`.
-#[derive(Deserialize)]
-struct Rings {
-    node: Id,
-    has_left: bool,
-    hashrings: Vec<Hashring>,
-}
-
-#[derive(Deserialize)]
-struct Hashring {
-    nodes: Vec<RingNode>,
-}
-
-#[derive(Deserialize)]
-struct RingNode {
-    id: Id,
-    removal_ms: Option<i64>,
-}
 
 enum Drain {
     UnderWay,
@@ -154,7 +119,7 @@ fn advance(arguments: &ArgMatches) -> Result<Drain, CliError> {
         Question::post(arguments, &["nodes", own, "undrain"])?.answer_of::<IgnoredAny>()?;
         return Ok(Drain::Cancelled);
     }
-    let status: Status = Question::get(arguments, &["status"])?.answer_of()?;
+    let status: NodeStatus = Question::get(arguments, &["status"])?.answer_of()?;
     let member = status.cluster.members.iter().find(|member| member.id == rings.node);
     if member.is_some_and(|member| member.state != "leaving") {
         Question::post(arguments, &["nodes", own, "drain"])?.answer_of::<IgnoredAny>()?;

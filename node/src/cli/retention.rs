@@ -1,10 +1,7 @@
 //! `granary retention apply`.
 
-use std::collections::BTreeMap;
-
 use clap::{Arg, ArgAction, ArgMatches, Command};
 use query::functions::rfc3339;
-use serde::Deserialize;
 use storage::survey::Amount;
 
 use super::CliError;
@@ -12,7 +9,7 @@ use super::admin::Question;
 use super::cluster::is_confirmed;
 use super::command::{asks_a_node, example, group};
 use super::grid::{Grid, printable};
-use crate::snapshot::Folder;
+use crate::http::responses::bucket::ExpiredBlocks;
 use crate::tenants::retention::time_text;
 
 const NOTHING_EXPIRED: &str = "No block in the bucket has expired. A block expires only once the \
@@ -20,19 +17,6 @@ const NOTHING_EXPIRED: &str = "No block in the bucket has expired. A block expir
 const PENDING_RULES: &str = "Changed rules in by_selector wait for --delete-delay, and this command \
     does not end that wait. To shorten it, remove them, lower that flag on all nodes, and add them \
     again.\n";
-
-/// Response of `/api/v1/granary/retention/apply`.
-#[derive(Deserialize)]
-struct Expired {
-    checksum: String,
-    tenants: BTreeMap<String, Amount>,
-    blocks_left: usize,
-    disk: Option<Amount>,
-    disk_retention_ms: BTreeMap<String, i64>,
-    snapshots: Vec<Folder>,
-    #[serde(default)]
-    has_pending_rules: bool,
-}
 
 pub(super) fn command() -> Command {
     let lines = "  granary retention apply --dry-run\n  granary retention apply";
@@ -51,11 +35,11 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     let (_, arguments) = arguments.subcommand().expect("clap requires the only subcommand");
     let path = ["retention", "apply"];
     let preview = Question::post(arguments, &path)?.with("dry_run", "true");
-    let found: Expired = preview.answer_of()?;
-    if arguments.get_flag("dry-run") || found.is_empty() {
-        return preview.ask(|found: &Expired| found.text() + "Nothing was changed.\n");
+    let found: ExpiredBlocks = preview.answer_of()?;
+    if arguments.get_flag("dry-run") || is_empty(&found) {
+        return preview.ask(|found: &ExpiredBlocks| preview_text(found) + "Nothing was changed.\n");
     }
-    eprint!("{}", found.text());
+    eprint!("{}", preview_text(&found));
     let mut apply = Question::post(arguments, &path)?;
     if !arguments.get_flag("yes") {
         if !is_confirmed()? {
@@ -63,49 +47,9 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         }
         apply = apply.with("checksum", &found.checksum);
     }
-    apply.ask(|_: &Expired| {
+    apply.ask(|_: &ExpiredBlocks| {
         "the nodes now delete the expired blocks: --dry-run shows what is left\n".to_owned()
     })
-}
-
-impl Expired {
-    /// Without a bucket, other nodes may have expired blocks even if this one has none.
-    fn is_empty(&self) -> bool {
-        self.tenants.is_empty() && self.disk_retention_ms.is_empty()
-    }
-
-    fn text(&self) -> String {
-        self.blocks_text() + if self.has_pending_rules { PENDING_RULES } else { "" }
-    }
-
-    fn blocks_text(&self) -> String {
-        if self.is_empty() {
-            return NOTHING_EXPIRED.to_owned();
-        }
-        if !self.tenants.is_empty() {
-            let tenants = self.tenants.iter().map(|(name, amount)| (name.as_str(), amount));
-            let mut text = "This deletes expired blocks from the bucket for good:\n".to_owned();
-            text += &table("TENANT", tenants);
-            if self.blocks_left > 0 {
-                text += &format!("Once they are gone, repeat it for {} more.\n", self.blocks_left);
-            }
-            return text;
-        }
-        let mut text =
-            "This deletes blocks past --tsdb.retention from all disks for good:\n".to_owned();
-        for (ring, kept_ms) in &self.disk_retention_ms {
-            text += &format!(
-                "- hashring {}: {}, the longest of its nodes\n",
-                printable(ring),
-                time_text(*kept_ms)
-            );
-        }
-        text += &match &self.disk {
-            Some(amount) => table("DISK", [("this node", amount)]),
-            None => "No block on this node waits for --delete-delay.\n".to_owned(),
-        };
-        text + &super::snapshot::table(&self.snapshots)
-    }
 }
 
 pub(super) fn table<'a>(
@@ -119,4 +63,42 @@ pub(super) fn table<'a>(
         grid.row([name.to_owned()].into_iter().chain(counts).chain(times).collect());
     }
     format!("\n{}\n", grid.render())
+}
+
+/// Without a bucket, other nodes may have expired blocks even if this one has none.
+fn is_empty(found: &ExpiredBlocks) -> bool {
+    found.tenants.is_empty() && found.disk_retention_ms.is_empty()
+}
+
+fn preview_text(found: &ExpiredBlocks) -> String {
+    blocks_text(found) + if found.has_pending_rules { PENDING_RULES } else { "" }
+}
+
+fn blocks_text(found: &ExpiredBlocks) -> String {
+    if is_empty(found) {
+        return NOTHING_EXPIRED.to_owned();
+    }
+    if !found.tenants.is_empty() {
+        let tenants = found.tenants.iter().map(|(name, amount)| (name.as_str(), amount));
+        let mut text = "This deletes expired blocks from the bucket for good:\n".to_owned();
+        text += &table("TENANT", tenants);
+        if found.blocks_left > 0 {
+            text += &format!("Once they are gone, repeat it for {} more.\n", found.blocks_left);
+        }
+        return text;
+    }
+    let mut text =
+        "This deletes blocks past --tsdb.retention from all disks for good:\n".to_owned();
+    for (ring, kept_ms) in &found.disk_retention_ms {
+        text += &format!(
+            "- hashring {}: {}, the longest of its nodes\n",
+            printable(ring),
+            time_text(*kept_ms)
+        );
+    }
+    text += &match &found.disk {
+        Some(amount) => table("DISK", [("this node", amount)]),
+        None => "No block on this node waits for --delete-delay.\n".to_owned(),
+    };
+    text + &super::snapshot::table(&found.snapshots)
 }

@@ -5,97 +5,15 @@ use std::time::Duration;
 
 use clap::ArgMatches;
 use cluster::state::{DEFAULT_HASHRING, GlobRoute};
-use serde::Deserialize;
 
-use super::admin::{Id, Question};
+use super::admin::Question;
 use super::grid::{Grid, printable};
 use super::{CliError, chosen};
 use crate::config::TimeBound;
+use crate::http::responses::ring::{AcceptedLoss, ChangedNode, Ring, Rings};
 
 /// Pause between two looks at a node that is being removed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-
-/// Answer of `/api/v1/granary/ring`.
-#[derive(Deserialize)]
-struct Rings {
-    /// The node that answers.
-    node: Id,
-    lease_valid: bool,
-    /// Whether that node was drained and is removed. Earlier builds do not say.
-    has_left: Option<bool>,
-    /// Includes the nodes that are in no hashring. Earlier builds name none.
-    #[serde(default)]
-    members: Vec<Id>,
-    hashrings: Vec<Hashring>,
-}
-
-#[derive(Deserialize)]
-struct Hashring {
-    name: String,
-    epoch: u64,
-    replication_factor: u32,
-    /// Copies that an ack needs now.
-    #[serde(default)]
-    ack_copies: u32,
-    /// Copies that queries rely on.
-    #[serde(default)]
-    read_copies: u32,
-    /// When they are equal again, if that waits for samples to expire.
-    copies_settle_ms: Option<i64>,
-    /// Disks that may be lost now.
-    disks_spare: u32,
-    /// `zone` or `node`. Earlier releases do not say.
-    failure_domain: Option<String>,
-    failure_domain_reason: Option<String>,
-    #[serde(default)]
-    problems: Vec<String>,
-    loss: Option<Loss>,
-    tenants: Vec<String>,
-    #[serde(default)]
-    tenant_globs: Vec<String>,
-    /// Earlier builds do not say.
-    has_tenants: Option<bool>,
-    nodes: Vec<Node>,
-    /// Ids of the owners of each shard, the primary first.
-    shards: Vec<Vec<Id>>,
-}
-
-#[derive(Deserialize)]
-struct Loss {
-    nodes: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Node {
-    id: Id,
-    name: String,
-    address: String,
-    zone: String,
-    state: String,
-    live: bool,
-    votes: bool,
-    uploads: bool,
-    uploaded: bool,
-    /// When it is removed, if that waits for its samples to expire.
-    removal_ms: Option<i64>,
-}
-
-/// Answer to a change of a node.
-#[derive(Deserialize)]
-struct Changed {
-    id: Id,
-}
-
-/// Answer to an accepted loss.
-#[derive(Deserialize)]
-struct Accepted {
-    hashring: String,
-    /// Whether it has damage that nothing repairs.
-    #[serde(default)]
-    damaged: bool,
-    #[serde(default)]
-    damaged_in_bucket: usize,
-}
 
 /// What `granary ring ...` prints.
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
@@ -103,7 +21,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         ("show", arguments) => Question::get(arguments, &["ring"])?.ask(table),
         ("accept-loss", arguments) => {
             let path = ["ring", argument(arguments, "HASHRING"), "accept-loss"];
-            Question::post(arguments, &path)?.ask(|accepted: &Accepted| {
+            Question::post(arguments, &path)?.ask(|accepted: &AcceptedLoss| {
                 let hashring = printable(&accepted.hashring);
                 if accepted.damaged {
                     return format!(
@@ -126,8 +44,8 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         }
         ("undrain", arguments) => {
             let path = ["nodes", argument(arguments, "NODE"), "undrain"];
-            Question::post(arguments, &path)?.ask(|changed: &Changed| {
-                format!("node {} joins its hashring again\n", printable(changed.id.as_str()))
+            Question::post(arguments, &path)?.ask(|changed: &ChangedNode| {
+                format!("node {} joins its hashring again\n", printable(&changed.id))
             })
         }
         (change, arguments) => remove(change, arguments),
@@ -177,7 +95,8 @@ fn remove(change: &str, arguments: &ArgMatches) -> Result<String, CliError> {
     let before: Rings = Question::get(arguments, &["ring"])?.answer_of()?;
     let mut removed = Vec::new();
     for name in names {
-        let Changed { id } = Question::post(arguments, &["nodes", name, change])?.answer_of()?;
+        let ChangedNode { id, .. } =
+            Question::post(arguments, &["nodes", name, change])?.answer_of()?;
         let node = before.hashrings.iter().flat_map(|ring| &ring.nodes).find(|it| it.id == id);
         removed.push((node.map_or(name, |node| &node.name), id));
     }
@@ -188,7 +107,7 @@ fn remove(change: &str, arguments: &ArgMatches) -> Result<String, CliError> {
 fn wait_removed(
     change: &str,
     name: &str,
-    id: &Id,
+    id: &str,
     arguments: &ArgMatches,
 ) -> Result<String, CliError> {
     let look = Question::get(arguments, &["ring"])?;
@@ -239,7 +158,7 @@ fn removed(change: &str, name: &str, rings: &Rings) -> Result<String, CliError> 
 fn expiring(
     change: &str,
     name: &str,
-    id: &Id,
+    id: &str,
     rings: &Rings,
     time_ms: i64,
 ) -> Result<String, CliError> {
@@ -247,7 +166,7 @@ fn expiring(
         "drain" => format!("Keep it running; `granary ring undrain {name}` cancels the drain"),
         _ => "Until then some samples have one copy fewer".to_owned(),
     };
-    let own = rings.hashrings.iter().filter(|it| it.nodes.iter().any(|it| it.id == *id));
+    let own = rings.hashrings.iter().filter(|it| it.nodes.iter().any(|it| it.id == id));
     let problems = own.flat_map(|ring| &ring.problems).map(|text| printable(text));
     let loss = loss_with(name, rings);
     let fails = change == "drain" && loss.is_some();
@@ -267,7 +186,7 @@ fn loss_with(name: &str, rings: &Rings) -> Option<String> {
     Some(format!(
         "samples may be lost with the disks of {}. If its disk still exists, keep it: it may have \
          the only copy. See `granary ring show`",
-        printable(&loss.nodes.join(", "))
+        printable(&Vec::from_iter(loss.nodes.iter().cloned()).join(", "))
     ))
 }
 
@@ -289,20 +208,16 @@ enum Progress {
     Removed,
 }
 
-fn progress(rings: &Rings, id: &Id) -> Progress {
+fn progress(rings: &Rings, id: &str) -> Progress {
     let found = rings
         .hashrings
         .iter()
-        .find_map(|ring| Some((ring, ring.nodes.iter().find(|node| node.id == *id)?)));
-    if rings.node == *id {
-        // A node of an earlier build only loses contact with the others.
-        let seems_gone = !rings.lease_valid && found.is_some_and(|(_, node)| node.uploaded);
-        if rings.has_left.unwrap_or(seems_gone) {
-            return Progress::Removed;
-        }
+        .find_map(|ring| Some((ring, ring.nodes.iter().find(|node| node.id == id)?)));
+    if rings.node == id && rings.has_left {
+        return Progress::Removed;
     }
     let Some((ring, node)) = found else {
-        let text = match (rings.lease_valid, rings.members.contains(id)) {
+        let text = match (rings.lease_valid, rings.members.iter().any(|it| it == id)) {
             (true, false) => return Progress::Removed,
             (true, true) => "waits until all nodes know of that",
             (false, _) => "waits until the asked node is in touch with the cluster",
@@ -337,8 +252,8 @@ fn table(rings: &Rings) -> String {
 }
 
 /// `None` if no node names a zone.
-fn failure_domain(ring: &Hashring) -> Option<String> {
-    let domain = ring.failure_domain.as_deref()?;
+fn failure_domain(ring: &Ring) -> Option<String> {
+    let domain = &ring.failure_domain;
     if ring.nodes.iter().all(|node| node.zone.is_empty()) {
         return None;
     }
@@ -350,20 +265,20 @@ fn failure_domain(ring: &Hashring) -> Option<String> {
     })
 }
 
-fn tenants_of(ring: &Hashring, all: &Rings) -> String {
+fn tenants_of(ring: &Ring, all: &Rings) -> String {
     const REST: &str = "every tenant that is not routed elsewhere";
     let routed = [&ring.tenants[..], &ring.tenant_globs].concat().join(", ");
     let mut globs = all.hashrings.iter().flat_map(|ring| &ring.tenant_globs);
     let has_rest = ring.name == DEFAULT_HASHRING && globs.all(|glob| glob != GlobRoute::ALL);
     match (routed.is_empty(), ring.has_tenants) {
-        (true, Some(false)) => "none".to_owned(),
-        (true, _) => REST.to_owned(),
+        (true, false) => "none".to_owned(),
+        (true, true) => REST.to_owned(),
         (false, _) if has_rest => format!("{routed}, and {REST}"),
         (false, _) => routed,
     }
 }
 
-fn ring(ring: &Hashring, all: &Rings) -> String {
+fn ring(ring: &Ring, all: &Rings) -> String {
     let tenants = tenants_of(ring, all);
     let spare = match ring.disks_spare {
         0 => "no disk may be lost now".to_owned(),
@@ -393,7 +308,7 @@ fn ring(ring: &Hashring, all: &Rings) -> String {
             .expect("writing to a text cannot fail");
     }
     if let Some(loss) = &ring.loss {
-        let nodes = printable(&loss.nodes.join(", "));
+        let nodes = printable(&Vec::from_iter(loss.nodes.iter().cloned()).join(", "));
         let name = printable(&ring.name);
         writeln!(
             text,
@@ -410,7 +325,7 @@ fn ring(ring: &Hashring, all: &Rings) -> String {
         let primary = ring.shards.iter().filter(|owners| owners.first() == Some(&node.id)).count();
         grid.row(vec![
             node.name.clone(),
-            node.id.as_str().to_owned(),
+            node.id.clone(),
             node.address.clone(),
             node.zone.clone(),
             node.state.clone(),
@@ -429,14 +344,19 @@ mod tests {
     use super::*;
 
     fn rings() -> Rings {
-        let text = r#"{"node":"n1","lease_valid":true,"hashrings":[{"name":"default","epoch":7,
+        let text = r#"{"node":"n1","lease_valid":true,"has_left":false,"members":[],
+            "hashrings":[{"name":"default","epoch":7,
+            "ack_copies":2,"read_copies":2,"failure_domain":"node","takes_writes":true,"problems":[],
+            "tenant_globs":[],"has_tenants":true,"failure_domain_reason":"a has none",
             "replication_factor":2,"disks_spare":0,"loss":null,"tenants":[],"nodes":[
             {"id":"n1","name":"a","address":"a:1","zone":"","state":"active","live":true,
             "votes":true,"uploads":true,"uploaded":false},
             {"id":"n2","name":"b","address":"b:1","zone":"z","state":"lost","live":false,
             "votes":false,"uploads":false,"uploaded":false}],
             "shards":[["n1","n2"],["n2","n1"],["n1","n2"]]},
-            {"name":"h0","epoch":1,"replication_factor":1,"disks_spare":1,
+            {"name":"h0","epoch":1,
+            "ack_copies":2,"read_copies":2,"failure_domain":"node","takes_writes":true,"problems":[],
+            "tenant_globs":[],"has_tenants":true,"replication_factor":1,"disks_spare":1,
             "loss":{"times":{"from_ms":1,"to_ms":2},"nodes":["x","y"]},"tenants":["a","b"],
             "nodes":[],"shards":[]}]}"#;
         serde_json::from_str(text).expect("valid")
@@ -444,10 +364,9 @@ mod tests {
 
     #[test]
     fn a_node_without_a_hashring_is_removed_once_it_is_no_member() {
-        let id: Id = serde_json::from_str(r#""q""#).unwrap();
-        assert_eq!(progress(&rings(), &id), Progress::Removed);
-        let rings = Rings { members: vec![id.clone()], ..rings() };
-        assert!(matches!(progress(&rings, &id), Progress::Waits(_)));
+        assert_eq!(progress(&rings(), "q"), Progress::Removed);
+        let rings = Rings { members: vec!["q".to_owned()], ..rings() };
+        assert!(matches!(progress(&rings, "q"), Progress::Waits(_)));
     }
 
     #[test]
@@ -460,8 +379,7 @@ mod tests {
 
     #[test]
     fn a_drain_without_a_bucket_fails_if_samples_may_be_lost() {
-        let id: Id = serde_json::from_str(r#""q""#).unwrap();
-        let text = |change, name| expiring(change, name, &id, &rings(), 5);
+        let text = |change, name| expiring(change, name, "q", &rings(), 5);
         assert!(text("drain", "b").unwrap().contains("Keep it running"));
         let error = text("drain", "y").unwrap_err().to_string();
         assert!(error.contains("Keep it running") && error.contains("may be lost"), "{error}");
@@ -483,6 +401,7 @@ mod tests {
             table(&rings()),
             "hashring default: epoch 7, replication factor 2, 3 shards; no disk may be lost now; \
              tenants: every tenant that is not routed elsewhere\n\
+             Failure domain: node, not zone: a has none\n\
              NODE  ID  ADDRESS  ZONE  STATE   LIVE  VOTES  SHARDS  PRIMARY  UPLOADS\n\
              a     n1  a:1      -     active  yes   yes    3       2        yes\n\
              b     n2  b:1      z     lost    no    no     3       1        no\n\
@@ -496,26 +415,23 @@ mod tests {
 
     #[test]
     fn the_removal_of_a_node_ends_when_it_is_in_no_ring() {
-        let id = |text: &str| serde_json::from_value::<Id>(text.into()).expect("valid");
         let mut rings = rings();
-        let waits = |rings: &Rings, node| match progress(rings, &id(node)) {
+        let waits = |rings: &Rings, node| match progress(rings, node) {
             Progress::Waits(text) => text,
             other => panic!("{node}: {other:?}"),
         };
         assert!(waits(&rings, "n2").contains("blocks of a"));
-        assert_eq!(progress(&rings, &id("n1")), Progress::TakesPart);
-        assert_eq!(progress(&rings, &id("n3")), Progress::Removed);
+        assert_eq!(progress(&rings, "n1"), Progress::TakesPart);
+        assert_eq!(progress(&rings, "n3"), Progress::Removed);
         rings.lease_valid = false;
         assert!(waits(&rings, "n3").contains("in touch"), "it may know of no removal");
         rings.hashrings[0].nodes[0].state = "leaving".to_owned();
         assert!(waits(&rings, "n1").contains("blocks of a"), "it has not uploaded all");
         rings.hashrings[0].nodes[0].uploaded = true;
-        assert_eq!(progress(&rings, &id("n1")), Progress::Removed, "an earlier build was asked");
-        rings.has_left = Some(false);
         assert!(waits(&rings, "n1").contains("waits"), "a lost lease is no removal");
-        rings.has_left = Some(true);
-        assert_eq!(progress(&rings, &id("n1")), Progress::Removed);
+        rings.has_left = true;
+        assert_eq!(progress(&rings, "n1"), Progress::Removed);
         rings.hashrings[0].nodes[1].removal_ms = Some(5);
-        assert_eq!(progress(&rings, &id("n2")), Progress::Expires(5));
+        assert_eq!(progress(&rings, "n2"), Progress::Expires(5));
     }
 }

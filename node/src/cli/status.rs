@@ -1,145 +1,28 @@
 //! `granary status`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use clap::ArgMatches;
-use serde::Deserialize;
 
 use super::CliError;
-use super::admin::{Id, Question};
+use super::admin::Question;
 use super::grid::{Grid, printable};
+use crate::blocks::listings::BucketStatus;
 use crate::config::TimeBound;
-use crate::snapshot::Folder;
-
-/// Answer of `/api/v1/granary/status`.
-#[derive(Deserialize)]
-struct Status {
-    node: Node,
-    cluster: Cluster,
-    head: Head,
-    blocks: Blocks,
-    /// Nodes of earlier builds do not say.
-    #[serde(default)]
-    bucket: Option<Bucket>,
-    #[serde(default)]
-    hashrings: BTreeMap<String, RingHealth>,
-    routes: Option<Routes>,
-    #[serde(default)]
-    refused_files: BTreeMap<String, String>,
-    #[serde(default)]
-    warnings: Vec<String>,
-    #[serde(default)]
-    endpoints: Vec<Endpoint>,
-    #[serde(default)]
-    snapshots: Vec<Folder>,
-}
-
-#[derive(Deserialize)]
-struct Endpoint {
-    address: String,
-    tenants: String,
-    up: bool,
-    component: Option<String>,
-    label_sets: Vec<BTreeMap<String, String>>,
-    label_set_count: usize,
-    min_time_ms: Option<i64>,
-}
-
-#[derive(Deserialize)]
-struct Routes {
-    waits: Option<String>,
-}
-
-#[derive(Deserialize)]
-struct RingHealth {
-    takes_writes: bool,
-    problems: Vec<String>,
-}
-
-#[derive(Deserialize)]
-struct Node {
-    id: Id,
-    name: String,
-    version: String,
-    ready: bool,
-    phase: String,
-    hashring: String,
-}
-
-#[derive(Deserialize)]
-struct Cluster {
-    /// None until the node has joined.
-    id: Option<Id>,
-    leader: Option<Id>,
-    term: u64,
-    applied: Option<u64>,
-    lease_valid: bool,
-    cluster_time_ms: Option<i64>,
-    members: Vec<Member>,
-}
-
-#[derive(Deserialize)]
-struct Member {
-    id: Id,
-    name: String,
-    address: String,
-    hashring: String,
-    state: String,
-    live: bool,
-    /// Short hashes; none from an earlier build.
-    #[serde(default)]
-    files: BTreeMap<String, String>,
-}
-
-impl Member {
-    fn hash_of(&self, file: &str) -> String {
-        self.files.get(file).map_or("?", String::as_str).to_owned()
-    }
-}
-
-#[derive(Deserialize)]
-struct Head {
-    series: u64,
-    samples_appended: u64,
-}
-
-#[derive(Deserialize)]
-struct Blocks {
-    local: u64,
-    unshipped: u64,
-}
-
-#[derive(Deserialize)]
-struct Bucket {
-    blocks: u64,
-    listed_seconds_ago: Option<u64>,
-    error: Option<String>,
-}
-
-impl Bucket {
-    fn text(&self) -> String {
-        let listed = match self.listed_seconds_ago {
-            Some(seconds) => format!("{} blocks, listed {seconds} s ago", self.blocks),
-            None => "not listed yet".to_owned(),
-        };
-        match &self.error {
-            Some(error) => format!("{listed}: {error}"),
-            None => listed,
-        }
-    }
-}
+use crate::http::responses::status::{ClusterSummary, MemberStatus, NodeStatus};
+use crate::read::sources::endpoints::EndpointStatus;
 
 /// What `granary status` prints.
 pub(super) fn show(arguments: &ArgMatches) -> Result<String, CliError> {
     Question::get(arguments, &["status"])?.ask(table)
 }
 
-fn table(status: &Status) -> String {
+fn table(status: &NodeStatus) -> String {
     format!("{}\n{}{}", facts(status), members(&status.cluster), endpoints(&status.endpoints))
         + &super::snapshot::table(&status.snapshots)
 }
 
-fn endpoints(all: &[Endpoint]) -> String {
+fn endpoints(all: &[EndpointStatus]) -> String {
     let mut grid = Grid::new(&["ENDPOINT", "TYPE", "STATE", "TENANTS", "SINCE", "LABELS"]);
     for endpoint in all {
         let first = endpoint.label_sets.first().into_iter().flatten();
@@ -158,29 +41,28 @@ fn endpoints(all: &[Endpoint]) -> String {
     if all.is_empty() { String::new() } else { format!("\n{}", grid.render()) }
 }
 
-fn facts(status: &Status) -> String {
-    let Status { node, cluster, head, blocks, bucket, hashrings, routes, .. } = status;
-    let leader = cluster.leader.as_ref().map_or("none", Id::as_str);
+fn facts(status: &NodeStatus) -> String {
+    let NodeStatus { node, cluster, head, blocks, bucket, hashrings, routes, .. } = status;
+    let leader = cluster.leader.as_ref().map_or("none", String::as_str);
     let lease = if cluster.lease_valid { "valid" } else { "not valid: writes are refused" };
     let mut state =
         if node.ready { "ready".to_owned() } else { format!("not ready, {}", node.phase) };
     for (name, _) in hashrings.iter().filter(|(_, health)| !health.takes_writes) {
         state += &format!("; hashring {name} takes no writes");
     }
-    let applied = cluster.applied.map_or("none".to_owned(), |index| index.to_string());
     let time =
         cluster.cluster_time_ms.map_or("none".to_owned(), |ms| TimeBound::At(ms).to_string());
     let facts = [
-        ("node", format!("{} ({}), granary {}", node.name, node.id.as_str(), node.version)),
+        ("node", format!("{} ({}), granary {}", node.name, node.id, node.version)),
         ("state", state),
         ("hashring", node.hashring.clone()),
-        ("cluster", cluster.id.as_ref().map_or("none yet", Id::as_str).to_owned()),
-        ("leader", format!("{leader}, term {}, applied {applied}", cluster.term)),
+        ("cluster", cluster.id.as_ref().map_or("none yet", String::as_str).to_owned()),
+        ("leader", format!("{leader}, term {}, applied {}", cluster.term, cluster.applied)),
         ("lease", lease.to_owned()),
         ("cluster time", time),
         ("head", format!("{} series, {} samples appended", head.series, head.samples_appended)),
         ("blocks", format!("{} local, {} not in the bucket yet", blocks.local, blocks.unshipped)),
-        ("bucket", bucket.as_ref().map_or("none".to_owned(), Bucket::text)),
+        ("bucket", bucket.as_ref().map_or("none".to_owned(), bucket_text)),
     ];
     let warnings = hashrings.iter().flat_map(|(name, health)| {
         health
@@ -197,7 +79,7 @@ fn facts(status: &Status) -> String {
 }
 
 /// A refused hashrings file already has a warning about the routes.
-fn refused_files(status: &Status) -> impl Iterator<Item = String> {
+fn refused_files(status: &NodeStatus) -> impl Iterator<Item = String> {
     let has_warning = status.routes.as_ref().is_some_and(|routes| routes.waits.is_some());
     let files = status.refused_files.iter();
     files.filter(move |(file, _)| !has_warning || *file != "hashrings").map(|(file, reason)| {
@@ -206,7 +88,7 @@ fn refused_files(status: &Status) -> impl Iterator<Item = String> {
 }
 
 /// The files without a column, where they differ.
-fn different_files(members: &[Member]) -> impl Iterator<Item = String> {
+fn different_files(members: &[MemberStatus]) -> impl Iterator<Item = String> {
     let mut files = BTreeSet::from_iter(members.iter().flat_map(|member| member.files.keys()));
     files.retain(|file| !["users", "limits", "secret"].contains(&file.as_str()));
     files.into_iter().filter_map(|file| {
@@ -219,13 +101,13 @@ fn different_files(members: &[Member]) -> impl Iterator<Item = String> {
     })
 }
 
-fn members(cluster: &Cluster) -> String {
+fn members(cluster: &ClusterSummary) -> String {
     let mut grid = Grid::new(&[
         "NODE", "NAME", "ADDRESS", "HASHRING", "STATE", "LIVE", "USERS", "LIMITS", "SECRET",
     ]);
     for member in &cluster.members {
         grid.row(vec![
-            member.id.as_str().to_owned(),
+            member.id.clone(),
             member.name.clone(),
             member.address.clone(),
             member.hashring.clone(),
@@ -237,12 +119,27 @@ fn members(cluster: &Cluster) -> String {
                 (false, false) => "?",
             }
             .to_owned(),
-            member.hash_of("users"),
-            member.hash_of("limits"),
-            member.hash_of("secret"),
+            hash_of(member, "users"),
+            hash_of(member, "limits"),
+            hash_of(member, "secret"),
         ]);
     }
     grid.render()
+}
+
+fn hash_of(member: &MemberStatus, file: &str) -> String {
+    member.files.get(file).map_or("?", String::as_str).to_owned()
+}
+
+fn bucket_text(bucket: &BucketStatus) -> String {
+    let listed = match bucket.listed_seconds_ago {
+        Some(seconds) => format!("{} blocks, listed {seconds} s ago", bucket.blocks),
+        None => "not listed yet".to_owned(),
+    };
+    match &bucket.error {
+        Some(error) => format!("{listed}: {error}"),
+        None => listed,
+    }
 }
 
 #[cfg(test)]
@@ -267,17 +164,19 @@ mod tests {
 
     #[test]
     fn status_shows_the_node_and_its_cluster() {
-        let status: Status = serde_json::from_str(
+        let status: NodeStatus = serde_json::from_str(
             r#"{"node":{"id":"n1","name":"granary-0","version":"0.1.0","ready":true,
             "phase":"serving","hashring":"default"},
-            "cluster":{"id":"c1","leader":null,"term":3,"applied":41,"lease_valid":false,
+            "cluster":{"id":"c1","leader":null,"term":3,"applied":41,"lease_valid":false,"lease_left_ms":0,
             "cluster_time_ms":1769862615250,"members":[{"id":"n1","name":"granary-0",
             "address":"a:1","hashring":"default","state":"voter","live":true,
             "files":{"users":"1a2b3c4d","limits":"none"}}]},
             "head":{"series":12,"samples_appended":345},"blocks":{"local":2,"unshipped":1},
-            "bucket":{"blocks":7,"listed_seconds_ago":5,"error":"no route"},
+            "refused_files":{},"endpoints":[],"snapshots":[],
+            "bucket":{"bucket":"b","left_out":0,"damaged":[],"partial":0,"marked":0,
+            "blocks":7,"listed_seconds_ago":5,"error":"no route"},
             "warnings":["granary-0 cannot reach granary-1"],
-            "hashrings":{"h0":{"takes_writes":false,"problems":["too few"]}}}"#,
+            "hashrings":{"h0":{"takes_writes":false,"disks_spare":0,"problems":["too few"]}}}"#,
         )
         .expect("valid");
         assert_eq!(

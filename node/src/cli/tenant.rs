@@ -6,51 +6,17 @@ use std::collections::BTreeMap;
 
 use clap::ArgMatches;
 use proto::TenantName;
-use serde::Deserialize;
 
-use super::admin::{Id, Question};
+use super::admin::Question;
 use super::grid::{Grid, printable};
 use super::{CliError, chosen};
-use deletion::Deletion;
-
-/// An entry of `/api/v1/granary/tenants`.
-#[derive(Deserialize)]
-struct Tenant {
-    tenant: String,
-    hashring: String,
-    /// Earlier builds do not say.
-    #[serde(default)]
-    route: String,
-    nodes: Vec<TenantOnNode>,
-    deletion: Option<Deletion>,
-}
-
-/// What a node has of a tenant.
-#[derive(Deserialize)]
-struct TenantOnNode {
-    id: Id,
-    /// Earlier builds do not say.
-    #[serde(default)]
-    name: String,
-    series: u64,
-    samples: u64,
-    /// Earlier builds do not say, and place no tenants.
-    #[serde(default)]
-    role: String,
-}
-
-/// Answer to a route.
-#[derive(Deserialize)]
-struct Routed {
-    tenant: String,
-    hashring: String,
-}
+use crate::http::responses::tenants::{Routed, TenantRow};
 
 /// What `granary tenant ...` prints.
 pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     match chosen(arguments) {
         ("ls", arguments) if arguments.get_flag("by-node") => {
-            Question::get(arguments, &["tenants"])?.ask(|all: &Vec<Tenant>| table_by_node(all))
+            Question::get(arguments, &["tenants"])?.ask(|all: &Vec<TenantRow>| table_by_node(all))
         }
         ("ls", arguments) => Question::get(arguments, &["tenants"])?.ask(table),
         ("delete", arguments) => deletion::delete(arguments, &tenant_of(arguments)?),
@@ -82,33 +48,35 @@ fn argument<'a>(arguments: &'a ArgMatches, name: &str) -> &'a str {
     arguments.get_one::<String>(name).map(String::as_str).unwrap_or_default()
 }
 
-fn table(tenants: &Vec<Tenant>) -> String {
+fn table(tenants: &Vec<TenantRow>) -> String {
     if tenants.is_empty() {
         return "no tenants yet\n".to_owned();
     }
     let mut grid =
         Grid::new(&["TENANT", "HASHRING", "NODE", "SERIES", "SAMPLES", "NAME", "ROUTE", "ROLE"]);
     for tenant in tenants {
+        let route = format!("{:?}", tenant.route).to_lowercase();
         for node in &tenant.nodes {
             grid.row(vec![
                 tenant.tenant.clone(),
                 tenant.hashring.clone(),
-                node.id.as_str().to_owned(),
+                node.id.clone(),
                 node.series.to_string(),
                 node.samples.to_string(),
                 node.name.clone(),
-                tenant.route.clone(),
+                route.clone(),
                 node.role.clone(),
             ]);
         }
         if tenant.nodes.is_empty() && tenant.deletion.is_none() {
             let mut row = vec![tenant.tenant.clone(), tenant.hashring.clone()];
             row.resize(6, String::new());
-            row.extend([tenant.route.clone(), String::new()]);
+            row.extend([route.clone(), String::new()]);
             grid.row(row);
         }
     }
-    let deletions = tenants.iter().filter_map(|one| Some(one.deletion.as_ref()?.line(&one.tenant)));
+    let deletions =
+        tenants.iter().filter_map(|one| Some(deletion::line(one.deletion.as_ref()?, &one.tenant)));
     grid.render() + &deletions.collect::<String>()
 }
 
@@ -121,11 +89,11 @@ struct NodeLoad {
     other_series: u64,
 }
 
-fn table_by_node(tenants: &[Tenant]) -> String {
+fn table_by_node(tenants: &[TenantRow]) -> String {
     let mut loads: BTreeMap<(&str, &str), NodeLoad> = BTreeMap::new();
     for node in tenants.iter().flat_map(|tenant| &tenant.nodes) {
-        let load = loads.entry((&node.name, node.id.as_str())).or_default();
-        if matches!(node.role.as_str(), "owner" | "") {
+        let load = loads.entry((&node.name, &node.id)).or_default();
+        if node.role == "owner" {
             load.owned += 1;
             load.owned_series += node.series;
         } else {
@@ -148,18 +116,19 @@ mod tests {
 
     #[test]
     fn each_node_that_holds_a_tenant_has_a_row() {
-        let tenants: Vec<Tenant> = serde_json::from_str(
-            r#"[{"tenant":"a","hashring":"h0","nodes":[{"id":"n1","name":"x","series":5,"samples":70,
+        let tenants: Vec<TenantRow> = serde_json::from_str(
+            r#"[{"tenant":"a","hashring":"h0","route":"file",
+            "nodes":[{"id":"n1","name":"x","series":5,"samples":70,
             "role":"spare"},
-            {"id":"n2","series":5,"samples":69}]},
+            {"id":"n2","name":"","role":"owner","series":5,"samples":69}]},
             {"tenant":"new","hashring":"h0","route":"file","nodes":[]}]"#,
         )
         .expect("valid");
         assert_eq!(
             table(&tenants),
             "TENANT  HASHRING  NODE  SERIES  SAMPLES  NAME  ROUTE  ROLE\n\
-             a       h0        n1    5       70       x     -      spare\n\
-             a       h0        n2    5       69       -     -      -\n\
+             a       h0        n1    5       70       x     file   spare\n\
+             a       h0        n2    5       69       -     file   owner\n\
              new     h0        -     -       -        -     file   -\n"
         );
         assert_eq!(

@@ -9,13 +9,13 @@ use proto::TenantName;
 use serde_json::json;
 use storage::head::Head;
 use tokio::sync::watch;
-use tokio::time::{Duration, Instant};
+use tokio::time::Duration;
 
 use super::guard::caller_of;
 use super::overview::OverviewEdge;
 use crate::blocks::Blocks;
-use crate::config::millis;
 use crate::env::LoadedFiles;
+use crate::http::responses::tenants::Routed;
 use crate::http::tenant::Tenancy;
 use crate::metrics::{
     FileLabels, ListenerLabels, LiveLabels, Metrics, PeerLabels, ReplicaLabels, RingLabels,
@@ -38,6 +38,7 @@ mod restore;
 mod retention;
 mod ring;
 mod snapshot;
+mod status;
 mod tenants;
 
 /// How long `granary_bucket_contested` stays set after a copy has written to the bucket.
@@ -101,7 +102,7 @@ pub fn configure(config: &mut web::ServiceConfig) {
         .route("/api/v1/granary/retention/apply", web::post().to(retention::apply))
         .route("/api/v1/granary/cluster/restore", web::post().to(restore::restore))
         .route("/api/v1/granary/snapshot", web::post().to(snapshot::take))
-        .route("/api/v1/granary/status", web::get().to(status));
+        .route("/api/v1/granary/status", web::get().to(status::show));
 }
 
 async fn healthy() -> &'static str {
@@ -172,80 +173,6 @@ async fn unroute_tenant(
     path: web::Path<String>,
 ) -> HttpResponse {
     edge.change_route(&request, &path, None).await
-}
-
-async fn status(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
-    let snapshots = snapshot::list(&request).await;
-    let has_resources = request.query_string().split('&').any(|it| it == "resources=true");
-    let resources = match request.app_data::<web::Data<OverviewEdge>>() {
-        Some(overview) if has_resources => Some(overview.reporter.gather_resources().await),
-        _ => None,
-    };
-    let state = edge.cluster.state();
-    let lease = edge.cluster.lease();
-    let view = ClusterView::of(&edge.cluster);
-    let raft = edge.cluster.status();
-    let head = edge.head.stats();
-    let files = edge.cluster.files();
-    let members: Vec<_> = state
-        .members
-        .iter()
-        .map(|(id, member)| {
-            let mut shown = json!({
-                "id": id.to_string(), "name": member.name, "address": member.address,
-                "hashring": member.hashring, "state": member.state.as_str(),
-                "live": view.live.contains(id), "files": files.of(*id),
-            });
-            if let Some(resources) = &resources {
-                shown["resources"] = json!(resources.get(id));
-            }
-            shown
-        })
-        .collect();
-    let rings = state.hashrings.values().filter(|ring| state.has_tenants(ring));
-    let rings: BTreeMap<_, _> = rings.map(|ring| (&ring.name, view.health(ring))).collect();
-    let kept_since_ms = edge.blocks.local().kept_since_ms();
-    let lease_left = lease.until().map(|until| until.saturating_duration_since(Instant::now()));
-    let mut warnings = edge.cluster.health().warnings();
-    warnings.extend(edge.blocks.shipping().and_then(|shipping| shipping.listings().warning()));
-    warnings.extend(state.hashrings.values().filter(|ring| ring.loss.is_some()).map(|ring| {
-        format!("hashring {} may have lost samples: see `granary ring show`", ring.name)
-    }));
-    warnings.extend(files::issuer_warnings(&request));
-    warnings.extend(endpoints::warnings(&request));
-    warnings.extend(retention::warnings(&request, &edge));
-    warnings.extend(retention::idle_rules(&request, &edge).await);
-    warnings.extend(snapshots.as_ref().err().cloned());
-    HttpResponse::Ok().json(json!({
-        "warnings": warnings,
-        "snapshots": snapshots.unwrap_or_default(),
-        "endpoints": endpoints::shown(&request),
-        "hashrings": rings,
-        "refused_files": files::refused(&request, &edge),
-        "routes": edge.hashrings_file.routes().map(|_| {
-            json!({"waits": edge.hashrings_file.problem(&state)})
-        }),
-        "node": {
-            "id": edge.cluster.node_id().to_string(), "name": edge.node_name,
-            "version": env!("CARGO_PKG_VERSION"), "ready": edge.readiness.check().is_ok(),
-            "phase": edge.readiness.check().err().unwrap_or_else(|| "ready".to_owned()),
-            "hashring": edge.hashring,
-        },
-        "cluster": {
-            "id": state.cluster_id.map(|id| id.to_string()),
-            "leader": raft.leader.map(|id| id.to_string()), "term": raft.term,
-            "applied": raft.last_applied, "lease_valid": lease.valid(),
-            "lease_left_ms": millis(lease_left.unwrap_or_default()),
-            "cluster_time_ms": lease.cluster_time_ms(), "members": members,
-        },
-        "head": {"series": head.series(), "samples_appended": head.appended()},
-        "blocks": {
-            "local": edge.metrics.blocks_local.get(),
-            "unshipped": edge.metrics.blocks_unshipped.get(),
-            "kept_since_ms": (kept_since_ms != i64::MAX).then_some(kept_since_ms.max(0)),
-        },
-        "bucket": edge.blocks.shipping().map(|shipping| shipping.listings().status()),
-    }))
 }
 
 fn failed(code: u16, text: &str) -> HttpResponse {
@@ -392,8 +319,7 @@ impl AdminEdge {
             Ok(Answer::Done) => {
                 let state = self.cluster.state();
                 let (hashring, route) = state.route_of(&tenant);
-                HttpResponse::Ok()
-                    .json(json!({"tenant": tenant, "hashring": hashring, "route": route}))
+                HttpResponse::Ok().json(Routed { hashring: hashring.to_owned(), route, tenant })
             }
             Ok(Answer::Refused(text)) | Err(ClusterError::Refused(text)) => failed(409, &text),
             Err(error) => failed(503, &error.to_string()),

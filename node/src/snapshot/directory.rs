@@ -28,7 +28,7 @@ const LINK_ROUNDS_MAX: usize = 100;
 
 /// A finished snapshot.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Folder {
+pub struct Folder {
     pub name: String,
     pub path: String,
     /// The size of its blocks; `None` if its report cannot be read.

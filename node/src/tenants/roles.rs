@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use cluster::ClusterState;
 use proto::{NodeId, TenantName};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::metrics::placement::Resident;
 
@@ -61,8 +61,8 @@ pub(crate) fn residents(
 }
 
 /// The names of a placed tenant's nodes.
-#[derive(Debug, Serialize)]
-pub(crate) struct PlacementRow {
+#[derive(Debug, Serialize, Deserialize)]
+pub struct PlacementRow {
     owners: Vec<String>,
     spares: Vec<String>,
     /// Whether it is about to get other nodes, or former nodes have yet to report what they hold.

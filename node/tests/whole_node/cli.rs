@@ -209,7 +209,9 @@ fn answers_once(status: &str, body: &str) -> (String, std::thread::JoinHandle<St
 #[test]
 fn json_output_is_the_answer_of_the_node() {
     let body = concat!(
-        r#"{"node":"n1","lease_valid":true,"hashrings":[{"name":"default","epoch":1,"#,
+        r#"{"node":"n1","lease_valid":true,"has_left":false,"members":["n1"],"#,
+        r#""hashrings":[{"name":"default","epoch":1,"ack_copies":2,"read_copies":2,"problems":[],"#,
+        r#""failure_domain":"node","takes_writes":true,"tenant_globs":[],"has_tenants":true,"#,
         r#""replication_factor":2,"disks_spare":1,"loss":null,"tenants":[],"nodes":[{"id":"n1","#,
         r#""name":"a","address":"a:1","zone":"","state":"active","live":true,"votes":true,"#,
         r#""uploads":false,"uploaded":false}],"shards":[["n1"]]}]}"#

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::time::Duration;
 
 use super::lost::OTHER_BUCKET;
@@ -10,7 +10,7 @@ use super::{FIRST_LIST, Listings};
 use crate::blocks::backup::{IS_A_COPY, Phase};
 
 /// The bucket as this node knows it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct BucketStatus {
     /// Its name.
     pub bucket: String,

@@ -4,18 +4,16 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, stderr, stdin};
 
 use clap::{Arg, ArgAction, ArgMatches, Command};
-use serde::Deserialize;
-use storage::survey::Amount;
 
-use super::Report;
 use crate::cli::CliError;
 use crate::cli::admin::Question;
 use crate::cli::cluster::is_confirmed;
 use crate::cli::command::{asks_a_node, example};
 use crate::cli::grid::printable;
-use crate::cli::restore::section;
+use crate::cli::restore::{TO_BE_DELETED, section};
 use crate::cli::retention::table;
 use crate::config::TimeBound;
+use crate::http::responses::bucket::{ClaimPreview, Claimed};
 
 const PATH: [&str; 2] = ["bucket", "claim"];
 const OTHER_BUCKET: &str = "The cluster has recently used another bucket without trouble, and \
@@ -25,18 +23,6 @@ const UNKNOWN: &str = "This node cannot tell which blocks the bucket lacks: it h
     list, or listing took too long.\n";
 const GIVEN_UP: &str = "Nodes upload the blocks that they still have. The claim gives up the rest, \
     and queries stop failing.\n";
-
-/// Response of `GET /api/v1/granary/bucket/claim`.
-#[derive(Deserialize)]
-struct Preview {
-    bucket: String,
-    /// The cluster that would be taken over.
-    from: Option<String>,
-    ran_until_ms: Option<i64>,
-    deletions: Vec<String>,
-    lacking: Option<BTreeMap<String, Amount>>,
-    other_bucket_in_use: bool,
-}
 
 pub(in crate::cli) fn command() -> Command {
     let flags = [("dry-run", "Only show what would be given up"), ("yes", "Skip confirmation")];
@@ -64,11 +50,11 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
         question = question.with("from", cluster);
     }
     if arguments.get_flag("dry-run") {
-        return preview.ask(|it: &Preview| it.text() + "Nothing was changed.\n");
+        return preview.ask(|it: &ClaimPreview| preview_text(it) + "Nothing was changed.\n");
     }
-    let warning = match preview.answer_of::<Preview>() {
-        Ok(preview) if preview.is_harmless() => None,
-        Ok(preview) => Some(preview.text()),
+    let warning = match preview.answer_of::<ClaimPreview>() {
+        Ok(preview) if is_harmless(&preview) => None,
+        Ok(preview) => Some(preview_text(&preview)),
         Err(CliError::Failed(why)) => Some(format!("The claim cannot be previewed: {why}\n")),
         Err(error) => return Err(error),
     };
@@ -79,52 +65,51 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
             return Err(CliError::Failed("nothing was changed".to_owned()));
         }
     }
-    question.ask(|report: &Report| {
-        report.after(
-            "the bucket is this cluster's now\nto bring back the rules and routes of a lost \
-             cluster too, run `granary cluster restore`\n",
-        )
+    question.ask(|claimed: &Claimed| {
+        "the bucket is this cluster's now\nto bring back the rules and routes of a lost \
+             cluster too, run `granary cluster restore`\n"
+            .to_owned()
+            + &section("Missing", &claimed.missing)
+            + &section(TO_BE_DELETED, &claimed.to_be_deleted)
     })
 }
 
-impl Preview {
-    fn is_harmless(&self) -> bool {
-        self.lacking.as_ref().is_some_and(BTreeMap::is_empty)
-            && !self.other_bucket_in_use
-            && self.from.is_none()
-    }
+fn is_harmless(preview: &ClaimPreview) -> bool {
+    preview.lacking.as_ref().is_some_and(BTreeMap::is_empty)
+        && !preview.other_bucket_in_use
+        && preview.from.is_none()
+}
 
-    /// A takeover accepts no loss of blocks, so queries go on warning of those.
-    fn text(&self) -> String {
-        let bucket = printable(&self.bucket);
-        let effect = if self.from.is_some() { "" } else { GIVEN_UP };
-        let cause = if self.other_bucket_in_use { OTHER_BUCKET } else { "" };
-        let lacking = match &self.lacking {
-            None => format!("{UNKNOWN}{effect}"),
-            Some(tenants) if tenants.is_empty() => {
-                "It lacks no block that this node knew.\n".to_owned()
-            }
-            Some(tenants) => {
-                let rows = tenants.iter().map(|(name, amount)| (name.as_str(), amount));
-                format!("It lacks blocks that the cluster had:\n{}{effect}", table("TENANT", rows))
-            }
-        };
-        let owner = self.from.as_deref().map_or_else(String::new, |from| {
-            let time = self
-                .ran_until_ms
-                .map_or("an unknown time".into(), |ms| TimeBound::At(ms).to_string());
-            format!(
-                "The claim takes it from cluster {}, last seen at {time}.\n\
-                 That cluster can then no longer use it, and its deletions apply here too.\n\
-                 The samples that it had not uploaded are given up. To have queries fail for\n\
-                 them, run `granary cluster restore` instead.\n",
-                printable(from)
-            )
-        });
-        format!("This node's bucket is {bucket}.\n{owner}{lacking}{cause}")
-            + &section(
-                "These deletions also erase matching samples of this cluster",
-                &self.deletions,
-            )
-    }
+/// A takeover accepts no loss of blocks, so queries go on warning of those.
+fn preview_text(preview: &ClaimPreview) -> String {
+    let bucket = printable(&preview.bucket);
+    let effect = if preview.from.is_some() { "" } else { GIVEN_UP };
+    let cause = if preview.other_bucket_in_use { OTHER_BUCKET } else { "" };
+    let lacking = match &preview.lacking {
+        None => format!("{UNKNOWN}{effect}"),
+        Some(tenants) if tenants.is_empty() => {
+            "It lacks no block that this node knew.\n".to_owned()
+        }
+        Some(tenants) => {
+            let rows = tenants.iter().map(|(name, amount)| (name.as_str(), amount));
+            format!("It lacks blocks that the cluster had:\n{}{effect}", table("TENANT", rows))
+        }
+    };
+    let owner = preview.from.as_deref().map_or_else(String::new, |from| {
+        let time = preview
+            .ran_until_ms
+            .map_or("an unknown time".into(), |ms| TimeBound::At(ms).to_string());
+        format!(
+            "The claim takes it from cluster {}, last seen at {time}.\n\
+             That cluster can then no longer use it, and its deletions apply here too.\n\
+             The samples that it had not uploaded are given up. To have queries fail for\n\
+             them, run `granary cluster restore` instead.\n",
+            printable(from)
+        )
+    });
+    format!("This node's bucket is {bucket}.\n{owner}{lacking}{cause}")
+        + &section(
+            "These deletions also erase matching samples of this cluster",
+            &preview.deletions,
+        )
 }

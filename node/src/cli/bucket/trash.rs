@@ -2,18 +2,13 @@
 
 use clap::{Arg, ArgMatches, Command};
 use query::functions::rfc3339;
-use serde::Deserialize;
 use storage::bucket::{Trash, TrashReason};
 
 use crate::cli::CliError;
 use crate::cli::admin::Question;
 use crate::cli::command::{asks_a_node, example};
 use crate::cli::grid::{Grid, printable};
-
-#[derive(Deserialize)]
-struct Listed {
-    trash: Vec<Trash>,
-}
+use crate::http::responses::bucket::TrashList;
 
 pub(in crate::cli) fn command() -> Command {
     let keep = Arg::new("keep")
@@ -36,7 +31,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     })
 }
 
-fn table(listed: &Listed) -> String {
+fn table(listed: &TrashList) -> String {
     if listed.trash.is_empty() {
         return "the trash is empty\n".to_owned();
     }

@@ -7,18 +7,18 @@ use cluster::state::{Backup, Effect};
 use proto::labels::METRIC_NAME;
 use proto::tombstones::Tombstone;
 use proto::{Matcher, TenantName};
-use serde::Deserialize;
 use storage::StorageError;
 use storage::bucket::Marker;
 use storage::import::{Sieve, Sifted};
 use storage::objstore::Bucket;
 
-use super::ClusterRules;
+use super::ImportRules;
 use crate::backfill::{HOUR_MS, date};
 use crate::cli::admin::Question;
 use crate::cli::correction::{Scope, saved_state};
 use crate::cli::times::{seconds, time_ms};
 use crate::cli::{CliError, notation};
+use crate::http::responses::bucket::LoadedRule;
 use crate::tenants::stored_group::unpack;
 
 const NAMES_MAX: usize = 10;
@@ -28,58 +28,6 @@ const STEP_MS: i64 = 10_000;
 const PAUSE_MS_MAX: i64 = 5 * 60_000;
 const REMEDY: &str = "Add --node to leave out the results that the cluster has too, or \
     --keep-rule-results to import them anyway";
-
-/// A rule that is loaded in the cluster.
-#[derive(Deserialize)]
-pub(super) struct Recorded {
-    name: String,
-    is_alert: bool,
-    from_ms: i64,
-    /// Earlier times that have results, as from a backfill or from a group that was moved.
-    #[serde(skip)]
-    earlier_ms: Vec<(i64, i64)>,
-}
-
-impl Recorded {
-    /// The old system's results for these times would count beside the cluster's own.
-    fn tombstones(&self) -> Vec<Tombstone> {
-        let of_metric = |metric: &str| Matcher::equal(METRIC_NAME, metric);
-        let alert = Matcher::equal("alertname", &self.name);
-        let all: Vec<Vec<Matcher>> = match self.is_alert {
-            true => {
-                ["ALERTS", "ALERTS_FOR_STATE"].map(|it| vec![of_metric(it), alert.clone()]).into()
-            }
-            false => vec![vec![of_metric(&self.name)]],
-        };
-        // Another ruler's alerts have other labels or states, and last for the lookback.
-        let from_ms = self.from_ms - if self.is_alert { PAUSE_MS_MAX } else { 0 };
-        let times = self.earlier_ms.iter().copied().chain([(from_ms, i64::MAX)]);
-        let each = times.flat_map(|times| all.iter().map(move |matchers| (matchers, times)));
-        each.map(|(it, times)| Tombstone::new(&self.name, it.clone(), times.0, times.1)).collect()
-    }
-
-    fn find_earlier(
-        &mut self,
-        arguments: &ArgMatches,
-        tenant: &TenantName,
-    ) -> Result<(), CliError> {
-        let selector = notation::selector(&[Matcher::equal(METRIC_NAME, &self.name)]);
-        let question = Question::below_api(arguments, &["query_range"])?
-            .with("query", &format!("group(present_over_time({selector}[{STEP_MS}ms]))"))
-            .with("tenant", tenant.as_str())
-            .with("start", &seconds(self.from_ms - EARLIER_MS))
-            .with("end", &seconds(self.from_ms))
-            .with("step", &seconds(STEP_MS))
-            .with("partial_response", "false")
-            .with("count_as_read", "false");
-        let found: serde_json::Value = question.in_form().answer_of()?;
-        let points = found["data"]["result"][0]["values"].as_array().into_iter().flatten();
-        let ends_ms = points.filter_map(|it| Some((it[0].as_f64()? * 1e3).round() as i64));
-        // The interval between a backfill and the first live result has no room for another one.
-        self.earlier_ms = runs(ends_ms.chain([self.from_ms]));
-        Ok(())
-    }
-}
 
 /// The times that steps with these ends cover, without the pauses between slow evaluations.
 fn runs(ends_ms: impl Iterator<Item = i64>) -> Vec<(i64, i64)> {
@@ -92,12 +40,12 @@ fn runs(ends_ms: impl Iterator<Item = i64>) -> Vec<(i64, i64)> {
 }
 
 /// Asks the node which results its recording rules have from before their groups were created.
-pub(super) fn find_earlier(arguments: &ArgMatches, tenant: &TenantName, rules: &mut ClusterRules) {
+pub(super) fn find_earlier(arguments: &ArgMatches, tenant: &TenantName, rules: &mut ImportRules) {
     if arguments.get_flag("keep-rule-results") || arguments.get_flag("replace") {
         return;
     }
     let mut all = rules.recorded.iter_mut().flatten().filter(|rule| !rule.is_alert);
-    if let Err(error) = all.try_for_each(|rule| rule.find_earlier(arguments, tenant)) {
+    if let Err(error) = all.try_for_each(|rule| find_earlier_results(rule, arguments, tenant)) {
         eprintln!("warning: results of a backfill may count twice after this import: {error}");
     }
 }
@@ -117,8 +65,8 @@ fn doubled_in(saved: &Backup, tenant: &TenantName) -> Result<Vec<Tombstone>, Str
         for rule in &group.rules {
             let is_alert = rule.alerting.is_some();
             let earlier_ms = Vec::from_iter((!is_alert).then_some((from_ms - EARLIER_MS, from_ms)));
-            let recorded = Recorded { name: rule.name.clone(), is_alert, from_ms, earlier_ms };
-            doubled.extend(recorded.tombstones());
+            let recorded = LoadedRule { name: rule.name.clone(), is_alert, from_ms, earlier_ms };
+            doubled.extend(tombstones(&recorded));
         }
     }
     for tombstone in &mut doubled {
@@ -150,13 +98,13 @@ pub(super) async fn plain(
     arguments: &ArgMatches,
     bucket: &Bucket,
     tenant: &TenantName,
-    rules: Option<&ClusterRules>,
+    rules: Option<&ImportRules>,
 ) -> Result<Sieve, StorageError> {
     let mut sieve = Sieve::default();
     match rules {
         _ if arguments.get_flag("keep-rule-results") => {}
         Some(rules) => {
-            sieve.except = rules.recorded.iter().flatten().flat_map(Recorded::tombstones).collect();
+            sieve.except = rules.recorded.iter().flatten().flat_map(tombstones).collect();
         }
         None => {
             sieve.refused = doubled(bucket, tenant).await.map_err(|why| {
@@ -227,7 +175,7 @@ fn first_of(names: &BTreeSet<String>) -> String {
 pub(super) fn replacing<'a>(
     arguments: &'a ArgMatches,
     tenant: &TenantName,
-    rules: &ClusterRules,
+    rules: &ImportRules,
     now_ms: i64,
 ) -> Result<(Scope<'a>, Sieve), CliError> {
     let start_ms = time_ms(arguments, "start", now_ms)?.unwrap_or(0);
@@ -257,6 +205,43 @@ pub(super) fn replacing<'a>(
         sieve.only.push(Tombstone::new("", matchers, times.start, times.end - 1));
     }
     Ok((Scope { arguments, tenant: tenant.clone(), selectors, times }, sieve))
+}
+
+/// The old system's results for these times would count beside the cluster's own.
+fn tombstones(rule: &LoadedRule) -> Vec<Tombstone> {
+    let of_metric = |metric: &str| Matcher::equal(METRIC_NAME, metric);
+    let alert = Matcher::equal("alertname", &rule.name);
+    let all: Vec<Vec<Matcher>> = match rule.is_alert {
+        true => ["ALERTS", "ALERTS_FOR_STATE"].map(|it| vec![of_metric(it), alert.clone()]).into(),
+        false => vec![vec![of_metric(&rule.name)]],
+    };
+    // Another ruler's alerts have other labels or states, and last for the lookback.
+    let from_ms = rule.from_ms - if rule.is_alert { PAUSE_MS_MAX } else { 0 };
+    let times = rule.earlier_ms.iter().copied().chain([(from_ms, i64::MAX)]);
+    let each = times.flat_map(|times| all.iter().map(move |matchers| (matchers, times)));
+    each.map(|(it, times)| Tombstone::new(&rule.name, it.clone(), times.0, times.1)).collect()
+}
+
+fn find_earlier_results(
+    rule: &mut LoadedRule,
+    arguments: &ArgMatches,
+    tenant: &TenantName,
+) -> Result<(), CliError> {
+    let selector = notation::selector(&[Matcher::equal(METRIC_NAME, &rule.name)]);
+    let question = Question::below_api(arguments, &["query_range"])?
+        .with("query", &format!("group(present_over_time({selector}[{STEP_MS}ms]))"))
+        .with("tenant", tenant.as_str())
+        .with("start", &seconds(rule.from_ms - EARLIER_MS))
+        .with("end", &seconds(rule.from_ms))
+        .with("step", &seconds(STEP_MS))
+        .with("partial_response", "false")
+        .with("count_as_read", "false");
+    let found: serde_json::Value = question.in_form().answer_of()?;
+    let points = found["data"]["result"][0]["values"].as_array().into_iter().flatten();
+    let ends_ms = points.filter_map(|it| Some((it[0].as_f64()? * 1e3).round() as i64));
+    // The interval between a backfill and the first live result has no room for another one.
+    rule.earlier_ms = runs(ends_ms.chain([rule.from_ms]));
+    Ok(())
 }
 
 #[cfg(test)]

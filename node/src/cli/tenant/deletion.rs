@@ -3,39 +3,20 @@
 use clap::ArgMatches;
 use proto::TenantName;
 use query::functions::rfc3339;
-use serde::Deserialize;
 
-use super::TenantOnNode;
 use crate::cli::CliError;
 use crate::cli::admin::Question;
 use crate::cli::cluster::is_confirmed;
 use crate::cli::grid::printable;
+use crate::http::responses::status::NodeStatus;
+use crate::http::responses::tenants::{DeletionRow, TenantData, TenantOnNode};
 
 const FOREIGN: &str = "remove them, or hand over those of all tenants with `granary bucket own`";
 
-/// Answer of `/api/v1/granary/tenants/NAME/delete`.
-#[derive(Deserialize)]
-struct Found {
-    tenant: String,
-    nodes: Vec<TenantOnNode>,
-    nodes_away: Vec<String>,
-    blocks: u64,
-    foreign_blocks: u64,
-    owned: bool,
-}
-
-#[derive(Deserialize)]
-pub(super) struct Deletion {
-    began_ms: i64,
-    ended_ms: Option<i64>,
-    nodes_left: Vec<String>,
-    blocks_left: u64,
-    foreign_blocks_left: u64,
-}
-
 pub(super) fn delete(arguments: &ArgMatches, tenant: &TenantName) -> Result<String, CliError> {
     let path = ["tenants", tenant.as_str(), "delete"];
-    let found: Found = Question::post(arguments, &path)?.with("dry_run", "true").answer_of()?;
+    let found: TenantData =
+        Question::post(arguments, &path)?.with("dry_run", "true").answer_of()?;
     let has_none = found.nodes.is_empty() && found.blocks + found.foreign_blocks == 0;
     if has_none && found.nodes_away.is_empty() && !arguments.get_flag("allow-empty") {
         let text = format!(
@@ -44,63 +25,59 @@ pub(super) fn delete(arguments: &ArgMatches, tenant: &TenantName) -> Result<Stri
         );
         return Err(CliError::Failed(text));
     }
-    eprint!("{}", found.text());
-    let status = Question::get(arguments, &["status"])?.answer_of::<serde_json::Value>();
-    if status.is_ok_and(|status| status["endpoints"][0].is_object()) {
+    eprint!("{}", warning(&found));
+    let status = Question::get(arguments, &["status"])?.answer_of::<NodeStatus>();
+    if status.is_ok_and(|status| !status.endpoints.is_empty()) {
         eprintln!("Its series in other stores (--endpoint) stay, and are hidden only meanwhile.");
     }
     if !arguments.get_flag("yes") && !is_confirmed()? {
         return Err(CliError::Failed("nothing was deleted; --yes skips the question".to_owned()));
     }
-    Question::post(arguments, &path)?.ask(|found: &Found| {
+    Question::post(arguments, &path)?.ask(|found: &TenantData| {
         let tenant = printable(&found.tenant);
         format!("tenant {tenant} is being deleted: `granary tenant ls` shows what is left\n")
     })
 }
 
-impl Found {
-    fn text(&self) -> String {
-        let mut text = format!("This deletes the tenant {} for good:\n", printable(&self.tenant));
-        for TenantOnNode { name, series, samples, .. } in &self.nodes {
-            text += &format!("- {series} series with {samples} samples on {}\n", printable(name));
-        }
-        if self.blocks > 0 {
-            text += &format!("- {} blocks in the bucket\n", self.blocks);
-        }
-        let foreign = self.foreign_blocks;
-        if foreign > 0 && self.owned {
-            text += &format!("- {foreign} blocks of Prometheus or Thanos\n");
-        } else if foreign > 0 {
-            text += &format!(
-                "- {foreign} blocks of Prometheus or Thanos are only hidden, and the deletion \
-                 waits for them: {FOREIGN}\n"
-            );
-        }
-        for name in &self.nodes_away {
-            text += &format!("- whatever {} has; the deletion waits for it\n", printable(name));
-        }
-        text + "Stop its senders first. They get 503, and recreate the tenant after the deletion.\n"
+fn warning(found: &TenantData) -> String {
+    let mut text = format!("This deletes the tenant {} for good:\n", printable(&found.tenant));
+    for TenantOnNode { name, series, samples, .. } in &found.nodes {
+        text += &format!("- {series} series with {samples} samples on {}\n", printable(name));
     }
+    if found.blocks > 0 {
+        text += &format!("- {} blocks in the bucket\n", found.blocks);
+    }
+    let foreign = found.foreign_blocks;
+    if foreign > 0 && found.owned {
+        text += &format!("- {foreign} blocks of Prometheus or Thanos\n");
+    } else if foreign > 0 {
+        text += &format!(
+            "- {foreign} blocks of Prometheus or Thanos are only hidden, and the deletion \
+             waits for them: {FOREIGN}\n"
+        );
+    }
+    for name in &found.nodes_away {
+        text += &format!("- whatever {} has; the deletion waits for it\n", printable(name));
+    }
+    text + "Stop its senders first. They get 503, and recreate the tenant after the deletion.\n"
 }
 
-impl Deletion {
-    pub(super) fn line(&self, tenant: &str) -> String {
-        let tenant = printable(tenant);
-        if let Some(ended_ms) = self.ended_ms {
-            return format!("{tenant} was deleted at {}\n", rfc3339(ended_ms.div_euclid(1000)));
-        }
-        let mut left: Vec<String> =
-            self.nodes_left.iter().map(|name| format!("node {}", printable(name))).collect();
-        if self.blocks_left > 0 {
-            left.push(format!("{} blocks in the bucket", self.blocks_left));
-        }
-        if self.foreign_blocks_left > 0 {
-            left.push(format!("{} blocks of others ({FOREIGN})", self.foreign_blocks_left));
-        }
-        if left.is_empty() {
-            left.push("a last list of the bucket".to_owned());
-        }
-        let began = rfc3339(self.began_ms.div_euclid(1000));
-        format!("{tenant} is being deleted since {began}; that waits for {}\n", left.join(", "))
+pub(super) fn line(deletion: &DeletionRow, tenant: &str) -> String {
+    let tenant = printable(tenant);
+    if let Some(ended_ms) = deletion.ended_ms {
+        return format!("{tenant} was deleted at {}\n", rfc3339(ended_ms.div_euclid(1000)));
     }
+    let mut left: Vec<String> =
+        deletion.nodes_left.iter().map(|name| format!("node {}", printable(name))).collect();
+    if deletion.blocks_left > 0 {
+        left.push(format!("{} blocks in the bucket", deletion.blocks_left));
+    }
+    if deletion.foreign_blocks_left > 0 {
+        left.push(format!("{} blocks of others ({FOREIGN})", deletion.foreign_blocks_left));
+    }
+    if left.is_empty() {
+        left.push("a last list of the bucket".to_owned());
+    }
+    let began = rfc3339(deletion.began_ms.div_euclid(1000));
+    format!("{tenant} is being deleted since {began}; that waits for {}\n", left.join(", "))
 }

@@ -18,6 +18,10 @@ use crate::blocks::compactor::Compactor;
 use crate::blocks::listings::BucketStatus;
 use crate::blocks::shipping::Shipping;
 use crate::config::value::duration_text;
+use crate::http::responses::bucket::{
+    Adopted, BucketOverview, Claimed, DueJob, ImportRules, JobPlan, ListRequested, LoadedRule,
+    OwnPreview, TrashList,
+};
 use crate::read::stored::NOT_MOVED_YET;
 use crate::server::guard::caller_of;
 use crate::tenants::stored_group::unpack;
@@ -35,34 +39,36 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
     let status = edge.blocks.shipping().map(|shipping| status_of(shipping));
     let listing = edge.blocks.shipping().map(|shipping| shipping.index().listing());
     let set_aside = listing.iter().flat_map(|listing| blocks_set_aside(listing));
-    let import = tenant.zip(edge.blocks.compactor()).map(|(tenant, compactor)| {
-        let kept = compactor.retention_of(&tenant);
-        json!({
-            "cluster": state.cluster_id.map(|id| id.to_string()),
-            "tenant_label": edge.blocks.shipping().map(|s| s.index().options().tenant_label.clone()),
-            "deleting": state.is_deleting(tenant.as_str()),
-            "retention_ms": [kept.raw_ms, kept.five_minutes_ms, kept.hour_ms],
-            "recorded": caller_of(&request).may_name(&tenant).then(|| recorded(&state, &tenant)),
+    let import = tenant.and_then(|tenant| {
+        let kept = edge.blocks.compactor()?.retention_of(&tenant);
+        Some(ImportRules {
+            cluster: state.cluster_id.map(|id| id.to_string()),
+            tenant_label: edge.blocks.shipping()?.index().options().tenant_label.clone(),
+            deleting: state.is_deleting(tenant.as_str()),
+            retention_ms: [kept.raw_ms, kept.five_minutes_ms, kept.hour_ms],
+            recorded: caller_of(&request).may_name(&tenant).then(|| recorded(&state, &tenant)),
         })
     });
-    HttpResponse::Ok().json(json!({
-        "bucket": status,
-        "import": import,
-        "adopted": state.foreign_blocks,
-        "owned": owned,
-        "idle": edge.blocks.compactor().and_then(|compactor| compactor.why_idle()),
-        "set_aside": set_aside.map(|block| block.to_string()).collect::<Vec<_>>(),
-    }))
+    HttpResponse::Ok().json(BucketOverview {
+        bucket: status,
+        import,
+        adopted: state.foreign_blocks.clone(),
+        owned,
+        idle: edge.blocks.compactor().and_then(|compactor| compactor.why_idle()),
+        set_aside: set_aside.map(|block| block.to_string()).collect(),
+    })
 }
 
 /// What a tenant's rules write, and since when.
-fn recorded(state: &ClusterState, tenant: &TenantName) -> Vec<serde_json::Value> {
+fn recorded(state: &ClusterState, tenant: &TenantName) -> Vec<LoadedRule> {
     let mut all = Vec::new();
     for (_, stored) in state.rules.of(tenant.as_str()) {
         let Ok(group) = unpack(&stored.packed) else { continue };
-        let from_ms = stored.created_ms - group.query_offset_ms;
-        all.extend(group.rules.iter().map(|rule| {
-            json!({"name": rule.name, "is_alert": rule.alerting.is_some(), "from_ms": from_ms})
+        all.extend(group.rules.iter().map(|rule| LoadedRule {
+            name: rule.name.clone(),
+            is_alert: rule.alerting.is_some(),
+            from_ms: stored.created_ms - group.query_offset_ms,
+            earlier_ms: Vec::new(),
         }));
     }
     all
@@ -114,11 +120,11 @@ pub async fn claim(
     }
     let from = query.get("from");
     match edge.blocks.mail.claim(from.cloned()).await {
-        Ok(missing) => HttpResponse::Ok().json(json!({
-            "claimed": from,
-            "missing": missing,
-            "to_be_deleted": edge.blocks.upcoming_deletions(),
-        })),
+        Ok(missing) => HttpResponse::Ok().json(Claimed {
+            claimed: from.cloned(),
+            missing,
+            to_be_deleted: edge.blocks.upcoming_deletions(),
+        }),
         Err(error) => not_done(error),
     }
 }
@@ -138,7 +144,7 @@ pub async fn trash(edge: web::Data<AdminEdge>) -> HttpResponse {
     }
     let blocks = edge.blocks.clone();
     match edge.replica.blocking().run(move || blocks.trash()).await.flatten() {
-        Some(trash) => HttpResponse::Ok().json(json!({ "trash": trash })),
+        Some(trash) => HttpResponse::Ok().json(TrashList { trash }),
         None => failed(503, "this node has no lease"),
     }
 }
@@ -170,44 +176,41 @@ pub async fn plan(edge: web::Data<AdminEdge>) -> HttpResponse {
         return no_bucket();
     };
     let listed_ms = shipping.listings().full_list_ms();
-    let compactor = compactor.clone();
-    let work = move || (compactor.plan(), preview_own(&compactor));
+    let planner = compactor.clone();
+    let work = move || (planner.plan(), preview_own(&planner));
     let Some((planned, own)) = edge.replica.blocking().run(work).await else {
         return failed(503, "the node is stopping");
     };
     let jobs = planned.as_ref().map_or(&[][..], |plan| &plan.jobs);
-    let next = jobs.iter().take(JOBS_SHOWN_MAX).map(|job| {
-        json!({
-            "kind": job.kind(),
-            "tenant": job.tenant,
-            "start_ms": job.start_ms,
-            "blocks": job.blocks.len(),
-        })
+    let next = jobs.iter().take(JOBS_SHOWN_MAX).map(|job| DueJob {
+        kind: job.kind().to_owned(),
+        tenant: job.tenant.clone(),
+        start_ms: job.start_ms,
+        blocks: job.blocks.len(),
     });
-    let set_aside = blocks_set_aside(&shipping.index().listing());
-    HttpResponse::Ok().json(json!({
-        "idle": planned.as_ref().err(),
-        "jobs": jobs.len(),
-        "problems": edge.blocks.compactor().map(|compactor| compactor.problems()),
-        "next": next.collect::<Vec<_>>(),
-        "set_aside": set_aside.iter().map(ToString::to_string).collect::<Vec<_>>(),
-        "mixed": mixed_blocks(&shipping.index().listing()).len(),
-        "retention_agreed": planned.as_ref().ok().map(|plan| plan.rules.is_retention_agreed),
-        "listed_ms": listed_ms,
-        "own": own,
-        "owned": edge.cluster.state().settings.owns_foreign,
-    }))
+    let listing = shipping.index().listing();
+    HttpResponse::Ok().json(JobPlan {
+        idle: planned.as_ref().err().cloned(),
+        jobs: jobs.len(),
+        problems: compactor.problems(),
+        next: next.collect(),
+        set_aside: blocks_set_aside(&listing).iter().map(ToString::to_string).collect(),
+        mixed: mixed_blocks(&listing).len(),
+        retention_agreed: planned.as_ref().ok().map(|plan| plan.rules.is_retention_agreed),
+        listed_ms,
+        own,
+        owned: edge.cluster.state().settings.owns_foreign,
+    })
 }
 
-/// What [`own`] would hand over and delete. The call blocks.
-fn preview_own(compactor: &Compactor) -> serde_json::Value {
+/// The call blocks.
+fn preview_own(compactor: &Compactor) -> OwnPreview {
     let summaries = compactor.foreign_summaries().into_iter();
-    let tenants: BTreeMap<_, _> = summaries.map(|(name, one)| (name.to_string(), one)).collect();
-    json!({
-        "refusal": compactor.why_not_own(),
-        "delete_delay": duration_text(compactor.agreed_delete_delay()),
-        "tenants": tenants,
-    })
+    OwnPreview {
+        refusal: compactor.why_not_own(),
+        delete_delay: duration_text(compactor.agreed_delete_delay()),
+        tenants: summaries.map(|(name, one)| (name.to_string(), one)).collect(),
+    }
 }
 
 /// Lists all of the bucket now, so that the next plans know every block.
@@ -218,7 +221,7 @@ pub async fn compact(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRe
     };
     let since_ms = edge.cluster.lease().cluster_time_ms();
     shipping.listings().want();
-    HttpResponse::Ok().json(json!({ "since_ms": since_ms }))
+    HttpResponse::Ok().json(ListRequested { since_ms })
 }
 
 /// Hands the blocks of others over to the cluster's jobs. With `dry_run` it only returns the plan.
@@ -295,8 +298,5 @@ async fn change(
             &format!("the adoption has changed, but not the delete delay: {error}"),
         );
     }
-    answer(
-        changed,
-        json!({ "adopted": foreign, "to_be_deleted": edge.blocks.upcoming_deletions() }),
-    )
+    answer(changed, Adopted { adopted: foreign, to_be_deleted: edge.blocks.upcoming_deletions() })
 }

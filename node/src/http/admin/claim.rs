@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use actix_web::{HttpRequest, HttpResponse, web};
 use cluster::Cluster;
 use cluster::state::{Backup, Effect};
-use serde_json::{Value, json};
 use storage::StorageError;
 use storage::bucket::Listing;
 use storage::survey::Amount;
@@ -16,6 +15,7 @@ use super::bucket::{bucket_to_change, not_done};
 use crate::blocks::agreed::deleted_tenants;
 use crate::blocks::rebuild::Rebuild;
 use crate::blocks::shipping::Shipping;
+use crate::http::responses::bucket::ClaimPreview;
 
 /// The command waits 30 s for the response.
 const COMPARISON_TIME_MAX: Duration = Duration::from_secs(20);
@@ -39,21 +39,21 @@ async fn preview_of(
     cluster: &Cluster,
     shipping: &Shipping,
     from: Option<&String>,
-) -> Result<Value, StorageError> {
+) -> Result<ClaimPreview, StorageError> {
     let (from, taken) =
         Rebuild::preview(cluster, shipping, from.map(String::as_str)).await?.unzip();
     let lacking = timeout(COMPARISON_TIME_MAX, lacking(cluster, shipping)).await;
     let lacking = lacking.unwrap_or(Ok(None))?;
     let listings = shipping.listings();
     let is_elsewhere = listings.is_split() || listings.is_listed_elsewhere().await?;
-    Ok(json!({
-        "bucket": shipping.index().bucket().name(),
-        "from": from,
-        "ran_until_ms": taken.as_ref().and_then(|it| it.ran_until_ms),
-        "deletions": taken.map(|it| new_deletions(cluster, &it.backup)).unwrap_or_default(),
-        "lacking": lacking,
-        "other_bucket_in_use": from.is_none() && is_elsewhere,
-    }))
+    Ok(ClaimPreview {
+        bucket: shipping.index().bucket().name().to_owned(),
+        other_bucket_in_use: from.is_none() && is_elsewhere,
+        from,
+        ran_until_ms: taken.as_ref().and_then(|it| it.ran_until_ms),
+        deletions: taken.map(|it| new_deletions(cluster, &it.backup)).unwrap_or_default(),
+        lacking,
+    })
 }
 
 /// A line for each deletion that the takeover would bring.

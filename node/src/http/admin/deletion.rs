@@ -5,8 +5,6 @@ use std::collections::BTreeMap;
 use actix_web::{HttpRequest, HttpResponse, web};
 use cluster::{ClusterState, Command};
 use proto::TenantName;
-use serde::Serialize;
-use serde_json::json;
 use tokio::time::{Duration, Instant, sleep, timeout_at};
 
 use super::ring::{answer, refusal};
@@ -14,23 +12,13 @@ use super::{AdminEdge, failed};
 use crate::blocks::permit::{DeleteTenant, Obstacle, Refusal};
 use crate::http::guard::caller_of;
 use crate::http::query_api::deletion::AnonymousDeletion;
+use crate::http::responses::tenants::{DeletionRow, TenantData};
 
 /// Longest wait for a fresh list of the bucket. A node that has just started gets one in a moment.
 const LIST_WAIT_MAX: Duration = Duration::from_secs(5);
 const LIST_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Time limit for the check of the bucket's owner. The command line waits for 30 s.
 const OWNER_CHECK_MAX: Duration = Duration::from_secs(15);
-
-#[derive(Serialize)]
-pub(super) struct DeletionRow {
-    began_ms: i64,
-    ended_ms: Option<i64>,
-    /// Names of the members that it waits for.
-    nodes_left: Vec<String>,
-    blocks_left: usize,
-    /// Those of Prometheus and Thanos. They are removed only if the bucket is owned.
-    foreign_blocks_left: usize,
-}
 
 /// Answers with what the cluster has of the tenant. Without `dry_run` it begins the deletion.
 pub async fn delete(
@@ -80,15 +68,16 @@ pub async fn delete(
     let (blocks, foreign_blocks) = edge.blocks_of(&tenant);
     let live = lease.live();
     let away = state.members.iter().filter(|(id, _)| !live.contains(id) && !state.is_lost(**id));
-    let found = json!({
-        "tenant": tenant.as_str(),
-        "nodes": row.map(|row| row.into_nodes_with_data()).unwrap_or_default(),
-        "nodes_away": away.map(|(_, member)| &member.name).collect::<Vec<_>>(),
-        "blocks": blocks,
-        "foreign_blocks": foreign_blocks,
-        "owned": state.settings.owns_foreign,
-        "deleting": !is_dry_run,
-    });
+    let nodes = row.into_iter().flat_map(|row| row.nodes);
+    let found = TenantData {
+        tenant: tenant.to_string(),
+        nodes: nodes.filter(|node| node.series > 0 || node.samples > 0).collect(),
+        nodes_away: away.map(|(_, member)| member.name.clone()).collect(),
+        blocks,
+        foreign_blocks,
+        owned: state.settings.owns_foreign,
+        deleting: !is_dry_run,
+    };
     if is_dry_run {
         return HttpResponse::Ok().json(found);
     }

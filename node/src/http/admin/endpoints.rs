@@ -3,21 +3,20 @@
 use std::sync::Arc;
 
 use actix_web::HttpRequest;
-use serde_json::Value;
 
 use super::caller_of;
 use crate::metrics::{EndpointLabels, Metrics};
 use crate::read::Notice;
-use crate::read::sources::endpoints::{Endpoints, Store};
+use crate::read::sources::endpoints::{EndpointStatus, Endpoints, Store};
 use crate::tenants::users::Tenants;
 
 fn stores(request: &HttpRequest) -> Vec<Arc<Store>> {
     request.app_data::<Arc<Endpoints>>().map(|it| it.stores()).unwrap_or_default()
 }
 
-pub(super) fn shown(request: &HttpRequest) -> Vec<Value> {
+pub(super) fn shown(request: &HttpRequest) -> Vec<EndpointStatus> {
     let shows_labels = caller_of(request).tenants == Tenants::All;
-    stores(request).iter().map(|store| store.to_json(shows_labels)).collect()
+    stores(request).iter().map(|store| store.shown(shows_labels)).collect()
 }
 
 pub(super) fn warnings(request: &HttpRequest) -> impl Iterator<Item = String> {

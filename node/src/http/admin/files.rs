@@ -38,14 +38,14 @@ pub(super) async fn reload(request: HttpRequest, edge: web::Data<AdminEdge>) -> 
 }
 
 /// The refused files with their reasons, for the status.
-pub(super) fn refused(request: &HttpRequest, edge: &AdminEdge) -> BTreeMap<&'static str, String> {
+pub(super) fn refused(request: &HttpRequest, edge: &AdminEdge) -> BTreeMap<String, String> {
     let caller = caller_of(request);
     let is_admin = caller.may(Permission::Admin)
         && caller.tenants == Tenants::All
         && !edge.is_confined(request);
     let all = last_refusals(request).into_iter();
     all.filter_map(|(file, reason)| Some((file, reason?)))
-        .map(|(file, reason)| (file, if is_admin { reason } else { HIDDEN.to_owned() }))
+        .map(|(file, reason)| (file.to_owned(), if is_admin { reason } else { HIDDEN.to_owned() }))
         .collect()
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use cluster::{Cluster, ClusterState, Hashring, Keeping, MemberState};
 use proto::NodeId;
-use serde::Serialize;
 
+use crate::http::responses::status::RingHealth;
 use crate::read::sources::views::is_kept;
 
 /// What one node knows of its cluster.
@@ -22,19 +22,6 @@ pub(super) struct ClusterView {
     pub now_ms: Option<i64>,
     /// Why this node takes no lease, if its own flags or seeds are the cause.
     pub why_stray: Option<String>,
-}
-
-/// The health of a hashring, as the admin API shows it.
-#[derive(Debug, Serialize)]
-pub(super) struct RingHealth {
-    pub takes_writes: bool,
-    /// Disks that may be lost now without losing a sample or the majority of the voters.
-    /// If the failure domain is the zone, each stands for all disks of a zone.
-    pub disks_spare: u32,
-    /// Why the failure domain is the node; `None` if it is the zone.
-    pub why_not_zones: Option<String>,
-    /// What an operator should know, the worst first.
-    pub problems: Vec<String>,
 }
 
 impl ClusterView {

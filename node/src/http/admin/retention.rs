@@ -15,6 +15,7 @@ use super::ring::{answer, refusal};
 use super::{AdminEdge, failed};
 use crate::http::guard::caller_of;
 use crate::http::query_api::QueryApi;
+use crate::http::responses::bucket::ExpiredBlocks;
 use crate::read::sources::TimeRange;
 use crate::read::{EndpointReach, ReaderKind};
 use crate::read::{Querier, TenantScope};
@@ -133,22 +134,22 @@ pub(super) async fn apply(
         return failed(409, text);
     }
     let snapshots = super::snapshot::list(&request).await.unwrap_or_default();
-    let found = json!({
-        "applied": !is_dry_run,
-        "checksum": checksum,
-        "tenants": in_bucket.tenants,
-        "blocks_left": in_bucket.blocks_left,
-        "disk": edge.blocks.shortened_on_disk().map(|it| it.amount),
-        "snapshots": snapshots,
-        "disk_retention_ms": confirmation.disks_ms,
-        "has_pending_rules": edge.cluster.state().shortening_cutoffs().next().is_some(),
-    });
+    let found = ExpiredBlocks {
+        applied: !is_dry_run,
+        checksum,
+        tenants: in_bucket.tenants,
+        blocks_left: in_bucket.blocks_left,
+        disk: edge.blocks.shortened_on_disk().map(|it| it.amount),
+        snapshots,
+        disk_retention_ms: confirmation.disks_ms.clone(),
+        has_pending_rules: edge.cluster.state().shortening_cutoffs().next().is_some(),
+    };
     if is_dry_run {
         return HttpResponse::Ok().json(found);
     }
     let changed = edge.cluster.change_expiry(ExpiryChange::Confirm(confirmation)).await;
     if matches!(changed, Ok(Answer::Done)) {
-        tracing::warn!(audit = true, %found, "an operator ends the wait of expired blocks");
+        tracing::warn!(audit = true, found = %json!(found), "an operator ends the wait of expired blocks");
     }
     answer(changed, found)
 }

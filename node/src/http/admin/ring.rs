@@ -10,24 +10,8 @@ use serde_json::json;
 
 use super::health::ClusterView;
 use super::{AdminEdge, failed};
+use crate::http::responses::ring::{AcceptedLoss, ChangedNode, Ring, RingNode, Rings};
 use crate::read::sources::losses;
-
-#[derive(Serialize)]
-struct RingNode {
-    id: String,
-    name: String,
-    address: String,
-    zone: String,
-    state: &'static str,
-    live: bool,
-    votes: bool,
-    /// Whether it still uploads what it has because another replica is gone, or because it leaves.
-    uploads: bool,
-    /// Whether the bucket has all that would be missing without it, as it leaves or is lost.
-    uploaded: bool,
-    /// When it is removed, if that waits for its samples to expire.
-    removal_ms: Option<i64>,
-}
 
 /// Answers with all hashrings.
 pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
@@ -40,7 +24,7 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
             name: member.name.clone(),
             address: member.address.clone(),
             zone: member.zone.clone(),
-            state: member.state_name(),
+            state: member.state_name().to_owned(),
             live: live.contains(&id),
             votes: voters.contains(&id),
             uploads: state.flush_wanted(id).is_some(),
@@ -58,33 +42,33 @@ pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpRespo
             ring.shards.iter().map(|shard| shard.iter().map(NodeId::to_string).collect()).collect();
         let health = view.health(ring);
         let raised = ring.copies_change.filter(|change| change.to > ring.ack_copies);
-        rings.push(json!({
-            "name": ring.name,
-            "epoch": ring.epoch.0,
-            "replication_factor": ring.replication_factor,
-            "ack_copies": ring.write_copies(),
-            "read_copies": ring.read_copies(),
-            "copies_settle_ms": raised.and_then(|change| view.expiry_ms(change.since_ms)),
-            "disks_spare": health.disks_spare,
-            "failure_domain": if health.why_not_zones.is_none() { "zone" } else { "node" },
-            "failure_domain_reason": health.why_not_zones,
-            "takes_writes": health.takes_writes,
-            "problems": health.problems,
-            "loss": ring.loss,
-            "tenants": tenants,
-            "tenant_globs": globs,
-            "has_tenants": state.has_tenants(ring),
-            "nodes": nodes,
-            "shards": shards,
-        }));
+        rings.push(Ring {
+            name: ring.name.clone(),
+            epoch: ring.epoch.0,
+            replication_factor: ring.replication_factor,
+            ack_copies: ring.write_copies(),
+            read_copies: ring.read_copies(),
+            copies_settle_ms: raised.and_then(|change| view.expiry_ms(change.since_ms)),
+            disks_spare: health.disks_spare,
+            failure_domain: if health.why_not_zones.is_none() { "zone" } else { "node" }.to_owned(),
+            failure_domain_reason: health.why_not_zones,
+            takes_writes: health.takes_writes,
+            problems: health.problems,
+            loss: ring.loss.clone(),
+            tenants: tenants.into_iter().map(String::from).collect(),
+            tenant_globs: globs.into_iter().map(String::from).collect(),
+            has_tenants: state.has_tenants(ring),
+            nodes,
+            shards,
+        });
     }
-    HttpResponse::Ok().json(json!({
-        "node": edge.cluster.node_id().to_string(),
-        "lease_valid": edge.cluster.lease().valid(),
-        "has_left": edge.cluster.has_left(),
-        "members": Vec::from_iter(state.members.keys().map(NodeId::to_string)),
-        "hashrings": rings,
-    }))
+    HttpResponse::Ok().json(Rings {
+        node: edge.cluster.node_id().to_string(),
+        lease_valid: edge.cluster.lease().valid(),
+        has_left: edge.cluster.has_left(),
+        members: state.members.keys().map(NodeId::to_string).collect(),
+        hashrings: rings,
+    })
 }
 
 /// Begins to remove a node whose disk is there.
@@ -121,7 +105,10 @@ pub async fn undrain(
     if changed.is_ok() && !edge.cluster.state().members.contains_key(node) {
         return failed(409, "the drain has just ended: restart the node, and it joins again");
     }
-    answer(changed, json!({ "id": node.to_string(), "state": MemberState::Joining.as_str() }))
+    answer(
+        changed,
+        ChangedNode { id: node.to_string(), state: MemberState::Joining.as_str().to_owned() },
+    )
 }
 
 /// Says that the disk of a node is gone.
@@ -167,7 +154,7 @@ pub async fn accept_loss(
     let in_bucket = edge.blocks.shipping().map_or(0, |shipping| shipping.index().damaged().len());
     answer(
         accepted,
-        json!({ "hashring": path.as_str(), "damaged": damaged, "damaged_in_bucket": in_bucket }),
+        AcceptedLoss { hashring: path.into_inner(), damaged, damaged_in_bucket: in_bucket },
     )
 }
 
@@ -193,10 +180,10 @@ async fn change(
         Err((code, text)) => return failed(code, &text),
     };
     let changed = edge.cluster.change_member(node, from, to).await;
-    answer(changed, json!({ "id": node.to_string(), "state": to.as_str() }))
+    answer(changed, ChangedNode { id: node.to_string(), state: to.as_str().to_owned() })
 }
 
-pub(super) fn answer(changed: cluster::Result<Answer>, done: serde_json::Value) -> HttpResponse {
+pub(super) fn answer(changed: cluster::Result<Answer>, done: impl Serialize) -> HttpResponse {
     match changed {
         Ok(Answer::Done) => HttpResponse::Ok().json(done),
         Ok(Answer::Refused(text)) | Err(ClusterError::Refused(text)) => failed(409, &text),

@@ -4,43 +4,21 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actix_web::{HttpRequest, HttpResponse, web};
-use cluster::state::RouteSource;
 use futures::future::join_all;
 use proto::rpc::TenantsRequest;
 use proto::{NodeId, TenantName};
-use serde::Serialize;
 use storage::head::TenantStats;
 use tokio::time::timeout;
 
-use super::{AdminEdge, caller_of, deletion, failed};
+use super::{AdminEdge, caller_of, failed};
 use crate::client::peers::client_of;
+use crate::http::responses::tenants::{TenantOnNode, TenantRow};
 use crate::server::tenancy::Named;
 use crate::tenants::roles::{PlacementRow, Role};
 use crate::tenants::users::Permission;
 
 /// Time limit for the answer of a peer.
 const PEER_DEADLINE: Duration = Duration::from_secs(5);
-
-#[derive(Serialize)]
-pub(super) struct TenantNode {
-    id: String,
-    name: String,
-    series: u64,
-    samples: u64,
-    role: &'static str,
-}
-
-#[derive(Serialize)]
-pub(super) struct TenantRow {
-    pub tenant: String,
-    hashring: String,
-    route: RouteSource,
-    nodes: Vec<TenantNode>,
-    /// `None` if the tenant uses its whole hashring.
-    placement: Option<PlacementRow>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    deletion: Option<deletion::DeletionRow>,
-}
 
 pub(super) async fn list(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
     let header = &edge.tenancy.header;
@@ -65,14 +43,6 @@ pub(super) async fn list(request: HttpRequest, edge: web::Data<AdminEdge>) -> Ht
             HttpResponse::Ok().json(rows)
         }
         Err(error) => failed(503, &error),
-    }
-}
-
-impl TenantRow {
-    /// Its nodes without those that hold nothing yet.
-    pub(super) fn into_nodes_with_data(mut self) -> Vec<TenantNode> {
-        self.nodes.retain(|node| node.series > 0 || node.samples > 0);
-        self.nodes
     }
 }
 
@@ -113,12 +83,12 @@ impl AdminEdge {
             {
                 placement.nodes().iter().for_each(|id| _ = held.entry(*id).or_default());
             }
-            let nodes = held.into_iter().map(|(id, (series, samples))| TenantNode {
+            let nodes = held.into_iter().map(|(id, (series, samples))| TenantOnNode {
                 id: id.to_string(),
                 name: state.members.get(&id).map(|m| m.name.clone()).unwrap_or_default(),
                 series,
                 samples,
-                role: Role::of(&state, &tenant, id).as_str(),
+                role: Role::of(&state, &tenant, id).as_str().to_owned(),
             });
             rows.push(TenantRow {
                 tenant: tenant.to_string(),

@@ -38,6 +38,7 @@ use discovery::FoundStores;
 use file::{EndpointEntry, EndpointsFile};
 pub(crate) use matching::{VIA_LABEL, split_via};
 pub(crate) use reading::Reachable;
+pub use store::EndpointStatus;
 use store::Remembered;
 pub(crate) use store::{CLUSTER_KEY, Store, TENANT_LABEL_KEY};
 

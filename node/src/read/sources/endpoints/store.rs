@@ -11,7 +11,6 @@ use parking_lot::Mutex;
 use prost::Message;
 use proto::{Matcher, TenantName};
 use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
 use storage::Selection;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -361,7 +360,7 @@ impl Store {
     }
 
     /// For the status of the node. The labels name tenants, so not every caller gets them.
-    pub(crate) fn to_json(&self, shows_labels: bool) -> Value {
+    pub(crate) fn shown(&self, shows_labels: bool) -> EndpointStatus {
         let Status { remembered, health } = self.status.borrow().clone();
         let announced = remembered.as_ref().map(|it| &it.announced);
         let sets = announced.map_or(&[][..], |it| &it.label_sets);
@@ -369,14 +368,33 @@ impl Store {
             Owner::Unnamed => self.tenant().to_string(),
             owner => owner.to_string(),
         };
-        json!({
-            "address": self.address, "entry": self.entry.spec.address, "tenants": tenants,
-            "up": matches!(health, StoreHealth::Up), "error": self.failure().map(|(why, _)| why),
-            "component": announced.map(|it| &it.component),
-            "label_sets": if shows_labels { &sets[..sets.len().min(SHOWN_SETS_MAX)] } else { &[] },
-            "label_set_count": sets.len(),
-            "min_time_ms": announced.map(|it| it.start_ms).filter(|ms| *ms > 0),
-            "max_time_ms": announced.map(|it| it.end_ms).filter(|ms| (0..i64::MAX).contains(ms)),
-        })
+        let shown_sets = if shows_labels { SHOWN_SETS_MAX } else { 0 };
+        EndpointStatus {
+            address: self.address.clone(),
+            entry: self.entry.spec.address.clone(),
+            tenants,
+            up: matches!(health, StoreHealth::Up),
+            error: self.failure().map(|(why, _)| why),
+            component: announced.map(|it| it.component.clone()),
+            label_sets: sets.iter().take(shown_sets).cloned().collect(),
+            label_set_count: sets.len(),
+            min_time_ms: announced.map(|it| it.start_ms).filter(|ms| *ms > 0),
+            max_time_ms: announced.map(|it| it.end_ms).filter(|ms| (0..i64::MAX).contains(ms)),
+        }
     }
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct EndpointStatus {
+    pub address: String,
+    /// As it was configured, before DNS.
+    pub entry: String,
+    pub tenants: String,
+    pub up: bool,
+    pub error: Option<String>,
+    pub component: Option<String>,
+    pub label_sets: Vec<std::collections::BTreeMap<String, String>>,
+    pub label_set_count: usize,
+    pub min_time_ms: Option<i64>,
+    pub max_time_ms: Option<i64>,
 }
