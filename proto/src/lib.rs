@@ -1,6 +1,7 @@
 //! The types and wire formats that crates and nodes share: label sets, samples, matchers, ids, the
 //! columnar record and the messages of the node-to-node RPCs. This crate does no I/O.
 
+pub mod duration;
 pub mod exemplar;
 pub mod histogram;
 pub mod ids;

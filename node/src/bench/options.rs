@@ -143,19 +143,11 @@ fn concurrency(text: &str) -> Result<usize, String> {
     if (1..=1024).contains(&value) { Ok(value) } else { Err("it must be 1 to 1024".to_owned()) }
 }
 
-/// `90s`, `2m`, `500ms`, `1h`.
 fn duration(text: &str) -> Result<Duration, String> {
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let unit_ms = match &text[digits..] {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        _ => return Err("it must be a number with ms, s, m or h, such as 30s".to_owned()),
-    };
-    let number: u64 = text[..digits].parse().map_err(|_| "it must begin with a number")?;
-    let ms = number.checked_mul(unit_ms).filter(|ms| (1..=86_400_000).contains(ms));
-    ms.map(Duration::from_millis).ok_or_else(|| "it must be 1ms to 24h".to_owned())
+    match proto::duration::parse_ms(text).map_err(|why| format!("it {why}"))? {
+        ms @ 1..=86_400_000 => Ok(Duration::from_millis(ms.unsigned_abs())),
+        _ => Err("it must be 1ms to 24h".to_owned()),
+    }
 }
 
 #[cfg(test)]

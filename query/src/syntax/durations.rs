@@ -1,15 +1,6 @@
 //! Durations such as `1h30m`: each unit at most once, the longest first.
 
-/// Units with their milliseconds, the longest first.
-const UNITS: [(&str, i64); 7] = [
-    ("y", 365 * 24 * 3_600_000),
-    ("w", 7 * 24 * 3_600_000),
-    ("d", 24 * 3_600_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1000),
-    ("ms", 1),
-];
+use proto::duration::{self, DurationError, UNITS};
 
 /// Length of the duration at the start of `text`, 0 if there is none. A duration is a sequence of
 /// numbers with units; no letter, digit or underscore may follow it.
@@ -29,33 +20,13 @@ pub(super) fn duration_len(text: &str) -> usize {
     if word_goes_on { 0 } else { at }
 }
 
-/// Parses a duration such as `1h30m` or `500ms` to milliseconds.
+/// Parses a duration such as `1h30m` to milliseconds, with the errors of Prometheus.
 pub fn parse_duration_ms(text: &str) -> Result<i64, String> {
-    if text == "0" {
-        return Ok(0);
-    }
-    if text.is_empty() {
-        return Err("empty duration string".to_owned());
-    }
-    let mut rest = text;
-    let mut units = UNITS.iter();
-    let mut total: i64 = 0;
-    while !rest.is_empty() {
-        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let letters = rest[digits..].bytes().take_while(u8::is_ascii_alphabetic).count();
-        let number = &rest[..digits];
-        let unit = &rest[digits..digits + letters];
-        let scale = match units.find(|(name, _)| *name == unit) {
-            Some((_, scale)) if !number.is_empty() => scale,
-            _ => return Err(format!("not a valid duration string: {text:?}")),
-        };
-        let part = number.parse::<i64>().ok().and_then(|number| number.checked_mul(*scale));
-        total = part
-            .and_then(|part| total.checked_add(part))
-            .ok_or_else(|| format!("duration out of range: {text:?}"))?;
-        rest = &rest[digits + letters..];
-    }
-    Ok(total)
+    duration::parse_ms(text).map_err(|error| match error {
+        DurationError::Empty => "empty duration string".to_owned(),
+        DurationError::TooLong => format!("duration out of range: {text:?}"),
+        _ => format!("not a valid duration string: {text:?}"),
+    })
 }
 
 /// A duration as Prometheus writes it: with years or weeks only if these are exact.

@@ -74,16 +74,9 @@ impl HttpOptions {
 }
 
 /// A time such as `90s` or `1m30s`, up to a day.
-fn duration_of(mut text: &str) -> Option<Duration> {
-    let mut sum = Duration::ZERO;
-    while !["", "0"].contains(&text) {
-        let (number, rest) = text.split_at(text.find(|c: char| !c.is_ascii_digit())?);
-        let units = [("ms", 1), ("s", 1_000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
-        let (unit, ms) = units.into_iter().find(|(unit, _)| rest.starts_with(unit))?;
-        sum = sum.saturating_add(Duration::from_millis(ms).saturating_mul(number.parse().ok()?));
-        text = &rest[unit.len()..];
-    }
-    Some(sum.min(COMPLETION_MAX))
+fn duration_of(text: &str) -> Option<Duration> {
+    let ms = if text.is_empty() { 0 } else { proto::duration::parse_ms(text).ok()? };
+    Some(Duration::from_millis(ms.unsigned_abs()).min(COMPLETION_MAX))
 }
 
 pub(super) fn parse_retries(keys: &mut Section<'_>) -> Result<Option<usize>, StorageError> {

@@ -2,76 +2,25 @@
 
 use std::time::Duration;
 
+use proto::duration::{DurationError, UNITS, parse_ms};
+
 use super::Reason;
 
-/// Units, the largest first, with their milliseconds.
-const UNITS: [(&str, u64); 7] = [
-    ("y", 365 * 86_400_000),
-    ("w", 7 * 86_400_000),
-    ("d", 86_400_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1000),
-    ("ms", 1),
-];
-
 /// Longest duration, a thousand years: adding it to a time cannot overflow.
-const MILLIS_MAX: u64 = 1000 * UNITS[0].1;
+const MILLIS_MAX: u64 = 1000 * UNITS[0].1 as u64;
 
-/// Reads a duration: numbers with units, larger units first, each at most once. A plain `0` is
-/// allowed.
+/// Reads a duration of up to 1000 years.
 pub fn duration(text: &str) -> Result<Duration, Reason> {
     millis(text).map(Duration::from_millis)
 }
 
 /// Reads a duration as milliseconds.
 pub(super) fn millis(text: &str) -> Result<u64, Reason> {
-    if text == "0" {
-        return Ok(0);
+    match parse_ms(text).map(i64::unsigned_abs) {
+        Ok(ms) if ms <= MILLIS_MAX => Ok(ms),
+        Ok(_) | Err(DurationError::TooLong) => Err("is longer than 1000y".to_owned()),
+        Err(error) => Err(error.to_string()),
     }
-    if text.is_empty() {
-        return Err("is no duration".to_owned());
-    }
-    let mut rest = text;
-    let mut smaller = &UNITS[..];
-    let mut total = 0u64;
-    while !rest.is_empty() {
-        let (number, unit, after) = split_part(rest)?;
-        let at = position(unit, smaller)?;
-        total = number
-            .checked_mul(smaller[at].1)
-            .and_then(|part| total.checked_add(part))
-            .filter(|total| *total <= MILLIS_MAX)
-            .ok_or("is longer than 1000y")?;
-        (rest, smaller) = (after, &smaller[at + 1..]);
-    }
-    Ok(total)
-}
-
-/// Splits `1h30m` into 1, `h` and `30m`.
-fn split_part(text: &str) -> Result<(u64, &str, &str), Reason> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, rest) = text.split_at(digits);
-    if number.is_empty() {
-        return Err("is no duration: a number is missing".to_owned());
-    }
-    let number = number.parse().map_err(|_| "is longer than 1000y".to_owned())?;
-    let letters = rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len());
-    let (unit, rest) = rest.split_at(letters);
-    Ok((number, unit, rest))
-}
-
-fn position(unit: &str, smaller: &[(&str, u64)]) -> Result<usize, Reason> {
-    if let Some(at) = smaller.iter().position(|(name, _)| *name == unit) {
-        return Ok(at);
-    }
-    if UNITS.iter().any(|(name, _)| *name == unit) {
-        return Err(format!("has the unit {unit:?} out of order; larger units come first"));
-    }
-    if unit.is_empty() {
-        return Err("is no duration: a unit is missing (ms, s, m, h, d, w, y)".to_owned());
-    }
-    Err(format!("has the unknown unit {unit:?} (known are ms, s, m, h, d, w, y)"))
 }
 
 /// Writes a duration so that [`duration`] reads the same; days are the largest unit.
@@ -83,7 +32,8 @@ pub(super) fn millis_text(millis: u64) -> String {
     let mut rest = millis;
     let mut text = String::new();
     for (unit, unit_ms) in &UNITS[2..] {
-        if rest >= *unit_ms {
+        let unit_ms = unit_ms.unsigned_abs();
+        if rest >= unit_ms {
             text.push_str(&format!("{}{unit}", rest / unit_ms));
             rest %= unit_ms;
         }
