@@ -8,7 +8,7 @@ pub(crate) mod oauth2;
 pub mod peers;
 pub mod query;
 pub mod remote_write;
-pub(crate) mod tls;
+pub use storage::tls;
 
 #[cfg(test)]
 pub(crate) mod tests;

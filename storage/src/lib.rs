@@ -19,6 +19,7 @@ pub mod series;
 pub mod shards;
 pub mod survey;
 pub mod timeline;
+pub mod tls;
 pub mod usage;
 
 pub use budget::{Budget, SharedMemory};

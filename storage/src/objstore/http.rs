@@ -67,8 +67,7 @@ impl HttpOptions {
 
     /// Reads the files of `tls_config`.
     pub(super) fn link(&self, server: Server<'_>) -> Result<Link, StorageError> {
-        // An error means that the process has a provider already, which is fine.
-        let _ = super::tls::provider().install_default();
+        crate::tls::install_provider();
         Link::new(self.tls.client(server)?, self.limits)
     }
 }

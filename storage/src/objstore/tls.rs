@@ -3,25 +3,17 @@
 use std::sync::Arc;
 
 use reqwest::{ClientBuilder, Identity};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::CryptoProvider;
+use rustls::ClientConfig;
+use rustls::client::danger::ServerCertVerifier;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
-use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
-};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 
 use super::keys::Section;
 use super::{invalid, read_named};
 use crate::StorageError;
+use crate::tls::{Trust, provider};
 
 const SECTION: &str = "config.http_config.tls_config";
-
-pub(super) fn provider() -> CryptoProvider {
-    rustls::crypto::aws_lc_rs::default_provider()
-}
 
 /// The store at the other end.
 #[derive(Clone, Copy)]
@@ -96,11 +88,11 @@ impl TlsFiles {
                 Identity::from_pem(&own.pem).map_err(|error| fault("key_file", error))?;
             return Ok(client.identity(identity));
         };
-        let config = ClientConfig::builder_with_provider(provider().into())
+        let config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()
-            .expect("ring supports them")
+            .expect("AWS-LC supports them")
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
+            .with_custom_certificate_verifier(verifier);
         let config = match own {
             Some(own) => config.with_client_auth_cert(own.chain, own.key),
             None => Ok(config.with_no_client_auth()),
@@ -121,15 +113,12 @@ impl TlsFiles {
         Ok(Some(OwnCertificate { chain, key, pem: [chain_pem, key_pem].join(&b'\n') }))
     }
 
-    fn verifier(&self) -> Result<OwnCa, StorageError> {
+    fn verifier(&self) -> Result<Arc<dyn ServerCertVerifier>, StorageError> {
         let (trusted, _) = read_certificates("ca_file", &self.ca_file)?;
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().cloned());
-        let chains = WebPkiServerVerifier::builder_with_provider(roots.into(), provider().into());
-        let chains = chains
-            .build()
-            .map_err(|_| fault("ca_file", format!("{} has no valid certificate", self.ca_file)))?;
-        Ok(OwnCa { chains, trusted, server_name: self.server_name.clone() })
+        if !trusted.iter().any(|it| webpki::anchor_from_trusted_cert(it).is_ok()) {
+            return Err(fault("ca_file", format!("{} has no valid certificate", self.ca_file)));
+        }
+        Ok(Trust::Only(trusted).verifier_for(self.server_name.clone()))
     }
 }
 
@@ -164,62 +153,4 @@ fn read_certificates(
         return Err(fault(key, format!("{path} has no certificate in PEM")));
     }
     Ok((found, pem))
-}
-
-/// Trusts only the certificates of `ca_file`.
-#[derive(Debug)]
-struct OwnCa {
-    chains: Arc<WebPkiServerVerifier>,
-    trusted: Vec<CertificateDer<'static>>,
-    server_name: Option<ServerName<'static>>,
-}
-
-impl ServerCertVerifier for OwnCa {
-    fn verify_server_cert(
-        &self,
-        shown: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        host: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let name = self.server_name.as_ref().unwrap_or(host);
-        match self.chains.verify_server_cert(shown, intermediates, name, ocsp, now) {
-            // `openssl req -x509` makes one certificate that is both the CA and the server's. Go
-            // accepts that. webpki does not, but it has checked the dates by then.
-            Err(Error::InvalidCertificate(error))
-                if lacks_only_chain(&error) && self.trusted.iter().any(|own| own == shown) =>
-            {
-                verify_server_name(&ParsedCertificate::try_from(shown)?, name)?;
-                Ok(ServerCertVerified::assertion())
-            }
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls12_signature(message, shown, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        shown: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.chains.verify_tls13_signature(message, shown, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.chains.supported_verify_schemes()
-    }
-}
-
-fn lacks_only_chain(error: &CertificateError) -> bool {
-    *error == CertificateError::UnknownIssuer || format!("{error:?}").contains("CaUsedAsEndEntity")
 }

@@ -20,18 +20,18 @@ use rustls::{
 
 type Certificates = Vec<CertificateDer<'static>>;
 
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
 /// Gives libraries a provider. It does nothing if the process has one, and any will do.
-pub(crate) fn install_provider() {
+pub fn install_provider() {
     Arc::unwrap_or_clone(provider()).install_default().ok();
 }
 
 /// The servers that a client accepts.
 #[derive(Debug)]
-pub(crate) enum Trust {
+pub enum Trust {
     /// Those that have one of these certificates, or a chain to one.
     Only(Certificates),
     /// The same, with the system's certificates too.
@@ -41,7 +41,7 @@ pub(crate) enum Trust {
 
 impl Trust {
     /// `own` has the client's certificate and key in PEM.
-    pub(crate) fn config(
+    pub fn config(
         self,
         versions: &[&'static SupportedProtocolVersion],
         own: Option<&[String; 2]>,
@@ -62,9 +62,17 @@ impl Trust {
         Ok(builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
     }
 
-    pub(crate) fn verifier(self) -> Arc<dyn ServerCertVerifier> {
+    pub fn verifier(self) -> Arc<dyn ServerCertVerifier> {
+        self.verifier_for(None)
+    }
+
+    /// With `name`, the certificate must have that name instead of the host's.
+    pub(crate) fn verifier_for(
+        self,
+        name: Option<ServerName<'static>>,
+    ) -> Arc<dyn ServerCertVerifier> {
         let algorithms = provider().signature_verification_algorithms;
-        Arc::new(Verifier { trust: self, loaded: OnceLock::new(), algorithms })
+        Arc::new(Verifier { trust: self, name, loaded: OnceLock::new(), algorithms })
     }
 
     fn load(&self) -> (Certificates, RootCertStore) {
@@ -82,7 +90,7 @@ impl Trust {
 }
 
 /// The certificates in the PEM of the setting `key`.
-pub(crate) fn certificates(key: &str, text: &str) -> Result<Certificates, String> {
+pub fn certificates(key: &str, text: &str) -> Result<Certificates, String> {
     let all = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let all =
         all.ok().filter(|all| all.iter().any(|it| webpki::anchor_from_trusted_cert(it).is_ok()));
@@ -91,7 +99,7 @@ pub(crate) fn certificates(key: &str, text: &str) -> Result<Certificates, String
 
 /// Accepts a certificate that has no valid chain, but is `trusted` itself, as Go and OpenSSL do.
 /// `openssl req -x509` marks its certificate as a CA's, which webpki refuses.
-pub(crate) fn accept_if_listed(
+pub fn accept_if_listed(
     error: rustls::Error,
     shown: &CertificateDer<'_>,
     trusted: &[CertificateDer<'static>],
@@ -112,7 +120,7 @@ pub(crate) fn accept_if_listed(
 }
 
 /// What to do if this is an error of TLS.
-pub(super) fn remedy(error: &(dyn Error + 'static)) -> Option<&'static str> {
+pub fn remedy(error: &(dyn Error + 'static)) -> Option<&'static str> {
     use AlertDescription::{BadCertificate, CertificateRequired, UnknownCA};
     use CertificateError::{BadSignature, UnknownIssuer};
     // The `source` of an I/O error skips the error that it wraps.
@@ -134,6 +142,7 @@ pub(super) fn remedy(error: &(dyn Error + 'static)) -> Option<&'static str> {
 #[derive(Debug)]
 struct Verifier {
     trust: Trust,
+    name: Option<ServerName<'static>>,
     /// At the first handshake, so that plain HTTP does not need the system's certificates.
     loaded: OnceLock<(Certificates, RootCertStore)>,
     algorithms: WebPkiSupportedAlgorithms,
@@ -155,7 +164,7 @@ impl ServerCertVerifier for Verifier {
         let parsed = ParsedCertificate::try_from(shown)?;
         verify_server_cert_signed_by_trust_anchor(&parsed, roots, others, now, self.algorithms.all)
             .or_else(|error| accept_if_listed(error, shown, trusted))?;
-        verify_server_name(&parsed, name)?;
+        verify_server_name(&parsed, self.name.as_ref().unwrap_or(name))?;
         Ok(ServerCertVerified::assertion())
     }
 
