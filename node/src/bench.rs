@@ -12,7 +12,6 @@
 //! if it sends floats by remote write 1.0.
 
 mod encoding;
-mod histogram;
 mod options;
 pub mod query;
 mod report;

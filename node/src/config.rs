@@ -53,6 +53,7 @@ pub use self::rules::{RulePattern, RulesConfig};
 pub use self::tsdb::{HeadConfig, TsdbConfig};
 pub(crate) use self::value::rfc3339_ms;
 pub use self::whole::Config;
+pub(crate) use file::decoded;
 
 /// Printed in place of a secret.
 const MASK: &str = "<hidden>";

@@ -273,11 +273,11 @@ fn server(before: &Usage, after: &Usage) -> Server {
 
 fn latency(tally: &Tally) -> LatencyMs {
     LatencyMs {
-        p50: millis(tally.latency.quantile(0.5)),
-        p90: millis(tally.latency.quantile(0.9)),
-        p99: millis(tally.latency.quantile(0.99)),
-        p999: millis(tally.latency.quantile(0.999)),
-        max: millis(tally.latency.max()),
+        p50: millis(tally.latency.0.value_at_quantile(0.5)),
+        p90: millis(tally.latency.0.value_at_quantile(0.9)),
+        p99: millis(tally.latency.0.value_at_quantile(0.99)),
+        p999: millis(tally.latency.0.value_at_quantile(0.999)),
+        max: millis(tally.latency.0.max()),
     }
 }
 

@@ -8,7 +8,6 @@ use proto::TenantName;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::histogram::Histogram;
 use super::options::WriteOptions;
 use super::template::Template;
 use crate::client::remote_write::{Delivery, RemoteWriter, RetryLimits};
@@ -66,7 +65,7 @@ pub(super) struct Tally {
     /// Why the first of them failed.
     pub(super) reason: Option<String>,
     /// Time from the first attempt to the ack, in microseconds.
-    pub(super) latency: Histogram,
+    pub(super) latency: Latencies,
     /// Age of the last round sent.
     pub(super) age_ms: i64,
     /// Why it ended.
@@ -215,7 +214,9 @@ impl Tally {
         match delivery.result {
             Ok(()) => {
                 self.acked_samples += samples;
-                self.latency.record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+                self.latency
+                    .0
+                    .saturating_record(u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
                 true
             }
             Err(error) => {
@@ -231,12 +232,22 @@ impl Tally {
         self.retries += other.retries;
         self.failed += other.failed;
         self.reason = self.reason.take().or(other.reason);
-        self.latency.merge(&other.latency);
+        self.latency.0 += &other.latency.0;
         self.age_ms = self.age_ms.max(other.age_ms);
         self.stop = self.stop.max(other.stop);
         self.acked.extend(other.acked);
         for (status, count) in other.statuses {
             *self.statuses.entry(status).or_default() += count;
         }
+    }
+}
+
+/// Microseconds, up to a day, to three digits.
+#[derive(Clone, Debug)]
+pub(super) struct Latencies(pub hdrhistogram::Histogram<u64>);
+
+impl Default for Latencies {
+    fn default() -> Latencies {
+        Latencies(hdrhistogram::Histogram::new_with_max(86_400_000_000, 3).expect("valid bounds"))
     }
 }

@@ -17,18 +17,17 @@ pub(crate) fn read_file(path: &Path) -> Result<String> {
 /// Like [`read_file`], for PEM files, whose comments may have any encoding.
 pub(crate) fn read_bytes(path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    std::fs::File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    decoded(std::fs::File::open(path)?).take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > FILE_BYTES_MAX {
         let message = format!("it is larger than {FILE_BYTES_MAX} bytes");
         return Err(Error::new(ErrorKind::FileTooLarge, message));
     }
-    match &bytes[..] {
-        [0xef, 0xbb, 0xbf, rest @ ..] => Ok(rest.to_vec()),
-        // PowerShell's `>` writes UTF-16.
-        [0xff, 0xfe, rest @ ..] => from_utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => from_utf16(rest, u16::from_be_bytes),
-        _ => Ok(bytes),
-    }
+    Ok(bytes)
+}
+
+/// Drops a byte order mark, and converts UTF-16, which PowerShell's `>` writes, to UTF-8.
+pub(crate) fn decoded(input: impl Read) -> impl Read {
+    encoding_rs_io::DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input)
 }
 
 /// The files that a pattern like `rules/*.yml` matches, sorted. As in a shell, `*` matches no
@@ -47,14 +46,6 @@ pub(crate) fn matching_in(
 ) -> std::result::Result<Vec<std::path::PathBuf>, String> {
     let folder = glob::Pattern::escape(&folder.to_string_lossy());
     matching(&std::path::Path::new(&folder).join(pattern).to_string_lossy())
-}
-
-fn from_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Vec<u8>> {
-    let (pairs, rest) = bytes.as_chunks();
-    let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-    let text = String::from_utf16(&units).ok().filter(|_| rest.is_empty());
-    let broken = "it is broken UTF-16: save it as UTF-8";
-    text.map(String::into_bytes).ok_or_else(|| Error::new(ErrorKind::InvalidData, broken))
 }
 
 #[cfg(test)]
@@ -78,7 +69,7 @@ mod tests {
             assert_eq!(read(bytes).as_deref(), Ok("aä"), "{bytes:?}");
         }
         assert!(read(b"a\n\xe4").unwrap_err().contains("line 2 is not UTF-8"));
-        assert!(read(b"\xff\xfea").unwrap_err().contains("UTF-16"));
+        assert_eq!(read(b"\xff\xfea").unwrap(), "\u{fffd}");
     }
 
     #[test]
