@@ -30,6 +30,7 @@ mod flush;
 mod healing;
 mod ingest;
 pub mod journal;
+mod listing;
 pub mod membership;
 mod merge;
 mod periodic;
@@ -41,10 +42,10 @@ pub mod retention;
 pub mod root;
 mod routes;
 pub(crate) mod settings;
+mod shipping;
 mod shortages;
 mod supervisor;
 mod takeover;
-pub mod ticking;
 mod upload;
 
 /// The parts of the node that its actors share.

@@ -16,7 +16,7 @@ use storage::block::{LocalBlocks, ReadOptions, SelectionCache, TimeFile, tagged}
 use storage::bucket::{CacheDir, DiskPages};
 use storage::chunk::Packing;
 use storage::cut::{CutTarget, Due, PacedFiles, Pause, cut_part, turn_ms};
-use storage::head::Head;
+use storage::head::HeadOwner;
 use ulid::Ulid;
 
 use crate::config::{Config, retention_ms};
@@ -58,8 +58,10 @@ mod retention;
 pub mod shipping;
 mod shortening;
 pub(crate) mod trash;
+mod uploader;
 
 pub(crate) use deleting::ClearedRecord;
+pub use uploader::Uploader;
 
 /// Folder of the local blocks within the data directory.
 const BLOCKS_DIRECTORY: &str = "blocks";
@@ -110,13 +112,14 @@ pub struct Blocks {
 }
 
 impl Blocks {
-    /// Opens the local blocks. `bucket` is where they are uploaded.
+    /// Opens the local blocks. `bucket` is where they are uploaded. Only the caller gets the handle
+    /// that does so.
     pub async fn open(
         config: &Config,
         env: &Env,
         cluster: &Cluster,
         bucket: Option<OpenBucket>,
-    ) -> Result<Arc<Blocks>, NodeError> {
+    ) -> Result<Uploader, NodeError> {
         let read = ReadOptions {
             tenant_label: config.receive.tenant_label.clone(),
             foreign: None,
@@ -156,7 +159,7 @@ impl Blocks {
             shipping.listings().backups.delete_delay.get_or_init(|| Box::new(delay));
         }
         let retention_file = config.tsdb.path.join(RETENTION_FILE);
-        Ok(Arc::new(Blocks {
+        Ok(Uploader::new(Blocks {
             mail: Mail::default(),
             files: env.files.clone(),
             threads: env.threads.clone(),
@@ -218,7 +221,7 @@ impl Blocks {
     /// after its blocks were written.
     pub async fn cut(
         self: &Arc<Self>,
-        head: &Arc<Head>,
+        head: &HeadOwner,
         due: Due,
         now_ms: i64,
         pause: Pause,
@@ -234,7 +237,7 @@ impl Blocks {
 
     fn cut_closed(
         &self,
-        head: &Head,
+        head: &HeadOwner,
         due: Due,
         now_ms: i64,
         pause: Pause,
@@ -295,16 +298,6 @@ impl Blocks {
                 "the lists of blocks outgrow --query.max-bytes, so the node may pass \
                  --memory.limit: raise it, lower --tsdb.retention, or let --compact merge blocks"
             );
-        }
-    }
-
-    /// Uploads local blocks to the bucket, if there is one.
-    pub async fn upload(&self, metrics: &Metrics) {
-        metrics.blocks_local.set(self.local.list().len() as i64);
-        metrics.blocks_damaged.set(self.local.damaged().len() as i64);
-        self.charge_lists(metrics);
-        if let Some(shipping) = &self.shipping {
-            shipping.upload_all(metrics).await;
         }
     }
 }

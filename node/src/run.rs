@@ -13,7 +13,7 @@ use storage::head::{Head, ReplayProgress};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::actors::root::Actors;
+use crate::actors::root::{Actors, Handles};
 use crate::actors::{Services, Times, cut, replication, settings};
 use crate::blocks::Blocks;
 use crate::blocks::shipping::{OpenBucket, open_bucket_from};
@@ -291,10 +291,12 @@ impl Start {
         let objects = self.config.rule_objects.clone();
         tokio::spawn(report_files(self.env.loaded.clone(), objects, cluster.clone()));
         self.record_lost_head(&cluster).await?;
-        let head = self.open_head(progress).await?;
+        let head_owner = self.open_head(progress).await?;
+        let head = head_owner.shared().clone();
         self.readiness.watch_head(&head);
         let (fatal_sender, fatal) = mpsc::unbounded_channel();
-        let blocks = Blocks::open(&self.config, &self.env, &cluster, bucket).await?;
+        let uploader = Blocks::open(&self.config, &self.env, &cluster, bucket).await?;
+        let blocks = uploader.blocks().clone();
         if let Some((shipping, limit)) = blocks.shipping().zip(self.config.heartbeat_period) {
             shipping.listings().backups.limit_period(limit);
         }
@@ -351,7 +353,7 @@ impl Start {
         let ruler = self.ruler(&edges, ingester.clone());
         let replica = edges.replica.clone();
         let listeners = [self.listeners.http.clone(), self.listeners.write.clone()];
-        let parts = replication::Parts {
+        let replication = replication::Parts {
             links,
             listeners,
             settings: own,
@@ -359,7 +361,9 @@ impl Start {
             owned,
             ingester: ingester.clone(),
         };
-        let actors = Actors::start(&services, readers.unwrap_or_default(), Some(parts)).await?;
+        let lanes = readers.unwrap_or_default();
+        let handles = Handles { lanes, head: head_owner, uploader, replication };
+        let actors = Actors::start(&services, handles).await?;
         let reporter = self.reporter(&edges, ruler.clone());
         peer_service.report_with(reporter.clone());
         peer_service.evaluate_with(self.evaluator(&edges));

@@ -34,6 +34,7 @@ mod metadata;
 mod metric_limits;
 mod newest;
 pub mod options;
+mod owner;
 mod packed_frame;
 mod partition;
 mod parts;
@@ -87,6 +88,7 @@ pub use options::{
     FRAME_LABEL_BYTES_MAX, HeadOptions, PARTITIONS_MAX, ReplayProgress, ReplayThreads,
     SEGMENT_BYTES_MIN, SERIES_CLOSED_CHUNKS_MAX,
 };
+pub use owner::HeadOwner;
 pub use parts::PartId;
 pub use replay::ReplayStats;
 pub use scan::{ScanPosition, ScannedSeries};

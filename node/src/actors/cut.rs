@@ -1,20 +1,19 @@
 //! Compaction's worker: closes windows by cluster time and cuts their parts into blocks, or all
 //! parts when the head is nearly full. It also spills closed chunks to disk, and makes the
-//! checkpoints of the journal. No other worker takes anything out of the head.
+//! checkpoints of the journal. Only this worker has the [`HeadOwner`].
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
-use parking_lot::Mutex;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use storage::head::HeadOwner;
 use tokio::time::Instant;
 
+use super::Services;
 pub use super::cutting::tick;
 use super::cutting::{cut_due, flush, spill};
 use super::early_cut::EarlyCut;
 use super::purge::Purges;
-use super::{Services, ticking};
 use crate::blocks::messages::{HeadRequest, UploadNow};
 
 /// Messages of the cut actor.
@@ -47,10 +46,8 @@ pub struct State {
 /// Arguments of the cut actor.
 #[derive(Clone)]
 pub struct Arguments {
-    /// Head, blocks, cluster.
     pub services: Services,
-    /// An actor that is told of new blocks, besides the one that uploads `services.blocks`.
-    pub upload: Arc<Mutex<Option<ActorRef<ticking::Message>>>>,
+    pub head: HeadOwner,
 }
 
 /// The cut actor.
@@ -102,17 +99,17 @@ impl Actor for CutActor {
                 myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
             }
             Message::Flush => {
-                if early_cut.advance(&arguments.services).await {
+                if early_cut.advance(&arguments.services, &arguments.head).await {
                     arguments.upload_now();
                 }
                 let mailbox = &arguments.services.blocks.mail.head;
                 match mailbox.take() {
                     Some(HeadRequest::Flush(parts, reply)) => {
-                        reply.with(flush(&arguments.services, parts)).await;
+                        reply.with(flush(&arguments.services, &arguments.head, parts)).await;
                         arguments.upload_now();
                     }
                     Some(HeadRequest::Purge(purge, reply)) => {
-                        reply.with(purges.run(&arguments.services, purge)).await;
+                        reply.with(purges.run(&arguments.services, &arguments.head, purge)).await;
                     }
                     None => {}
                 }
@@ -127,7 +124,7 @@ impl Arguments {
     async fn cut(&self) {
         // Without a lease there is no cluster time, and nothing is cut.
         let Some(now_ms) = self.services.cluster.lease().cluster_time_ms() else { return };
-        let written = cut_due(&self.services, now_ms).await;
+        let written = cut_due(&self.services, &self.head, now_ms).await;
         if written > 0 {
             tracing::info!(blocks = written, "cut blocks out of the head");
             self.upload_now();
@@ -136,10 +133,6 @@ impl Arguments {
 
     fn upload_now(&self) {
         self.services.blocks.mail.shipping.tell(UploadNow);
-        if let Some(upload) = &*self.upload.lock() {
-            // A failed actor is restarted and then uploads by itself.
-            let _ = upload.cast(ticking::Message::RunSince(Instant::now()));
-        }
     }
 
     /// Writes all live data to the journal again, so that older segments can be deleted. If that

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use storage::cut::{Due, Pause, plan};
-use storage::head::PartId;
+use storage::head::{HeadOwner, PartId};
 
 use super::Services;
 use crate::blocks::agreed::try_again;
@@ -17,19 +17,22 @@ pub fn tick(window_grace: Duration) -> Duration {
 }
 
 /// Cuts all parts that are due and returns the number of blocks.
-pub(super) async fn cut_due(services: &Services, now_ms: i64) -> usize {
+pub(super) async fn cut_due(services: &Services, head: &HeadOwner, now_ms: i64) -> usize {
     let mut written = 0;
-    services.head.observe_time(now_ms);
-    for due in plan(&services.head.parts(), now_ms, &services.times.cut) {
-        written += cut(services, due, now_ms).await.unwrap_or(0);
+    head.observe_time(now_ms);
+    for due in plan(&head.parts(), now_ms, &services.times.cut) {
+        written += cut(services, head, due, now_ms).await.unwrap_or(0);
     }
     written
 }
 
 /// Cuts those of these parts that the head still has, also if their windows are open.
-pub(super) async fn flush(services: &Services, parts: Vec<PartId>) -> Result<(), NodeError> {
-    let Services { cluster, head, .. } = services;
-    let now_ms = cluster.lease().cluster_time_ms();
+pub(super) async fn flush(
+    services: &Services,
+    head: &HeadOwner,
+    parts: Vec<PartId>,
+) -> Result<(), NodeError> {
+    let now_ms = services.cluster.lease().cluster_time_ms();
     let now_ms = now_ms.ok_or_else(|| try_again("this node has no lease"))?;
     // The head must know which series are recent: it would forget the others.
     head.observe_time(now_ms);
@@ -37,14 +40,20 @@ pub(super) async fn flush(services: &Services, parts: Vec<PartId>) -> Result<(),
     present.extend(head.parts().iter().map(|part| part.id));
     let mut outcome = Ok(0);
     for id in parts.into_iter().filter(|id| present.contains(id)) {
-        outcome = outcome.and(cut(services, Due { id, turns_from_ms: i64::MIN }, now_ms).await);
+        outcome =
+            outcome.and(cut(services, head, Due { id, turns_from_ms: i64::MIN }, now_ms).await);
     }
     outcome.map(drop)
 }
 
 /// Logs a failure, since the caller goes on: other parts must not stay in memory because of it.
-async fn cut(services: &Services, due: Due, now_ms: i64) -> Result<usize, NodeError> {
-    services.blocks.cut(&services.head, due, now_ms, pause(services)).await.inspect_err(|error| {
+async fn cut(
+    services: &Services,
+    head: &HeadOwner,
+    due: Due,
+    now_ms: i64,
+) -> Result<usize, NodeError> {
+    services.blocks.cut(head, due, now_ms, pause(services)).await.inspect_err(|error| {
         services.metrics.cut_failures.inc();
         tracing::error!(%error, "samples could not be written to a block; this is retried");
     })

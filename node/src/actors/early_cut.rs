@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use storage::head::{CUT_PERCENT, MemoryUse};
+use storage::head::{CUT_PERCENT, HeadOwner, MemoryUse};
 use tokio::time::Instant;
 
 use super::Services;
@@ -32,8 +32,8 @@ pub(super) struct EarlyCut {
 
 impl EarlyCut {
     /// Cuts if the head is nearly full; whether there may be blocks to upload.
-    pub(super) async fn advance(&mut self, services: &Services) -> bool {
-        let before = services.head.memory();
+    pub(super) async fn advance(&mut self, services: &Services, head: &HeadOwner) -> bool {
+        let before = head.memory();
         if !is_due(before, self.ended.map(|ended| ended.elapsed()), self.in_vain) {
             return false;
         }
@@ -42,25 +42,25 @@ impl EarlyCut {
             return false;
         }
         spill(services).await;
-        if services.head.memory().percent() < SPILLED_PERCENT {
+        if head.memory().percent() < SPILLED_PERCENT {
             return false;
         }
         // After a failure, the other parts have still made room.
-        let _ = flush(services, services.head.parts().iter().map(|part| part.id).collect()).await;
-        let head = services.head.clone();
-        match run_blocking(&*services.threads, move || head.forget_idle()).await {
+        let _ = flush(services, head, head.parts().iter().map(|part| part.id).collect()).await;
+        let owner = head.clone();
+        match run_blocking(&*services.threads, move || owner.forget_idle()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => tracing::error!(%error, "series without samples stay in the head"),
             Err(error) => tracing::error!(%error, "series without samples stay in the head"),
         }
         tracing::warn!(
             before = before.bytes,
-            now = services.head.memory().bytes,
+            now = head.memory().bytes,
             limit = before.bytes_max,
             "memory for series was nearly full (--head.bytes-max): blocks were cut early"
         );
         self.ended = Some(Instant::now());
-        let is_in_vain = services.head.memory().percent() >= CUT_PERCENT;
+        let is_in_vain = head.memory().percent() >= CUT_PERCENT;
         self.in_vain = if is_in_vain { self.in_vain + 1 } else { 0 };
         true
     }

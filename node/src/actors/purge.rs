@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use storage::StorageError;
-use storage::head::{Head, PartId};
+use storage::head::{Head, HeadOwner, PartId};
 
 use super::Services;
 use super::cutting::{flush, pause};
@@ -23,9 +23,14 @@ pub(super) struct Purges {
 
 impl Purges {
     /// The request may have waited for long, so its permit is taken only here.
-    pub(super) async fn run(&mut self, services: &Services, purge: Purge) -> Result<(), NodeError> {
-        let Services { head, blocks, damage, threads, .. } = services;
-        let found = on_head(services, &purge, parts_with).await?;
+    pub(super) async fn run(
+        &mut self,
+        services: &Services,
+        head: &HeadOwner,
+        purge: Purge,
+    ) -> Result<(), NodeError> {
+        let Services { blocks, damage, threads, .. } = services;
+        let found = on_head(services, head, &purge, parts_with).await?;
         match &purge {
             Purge::Tenants(tenants) => {
                 let permit = blocks.custody().permit().map_err(StorageError::from)?;
@@ -35,7 +40,7 @@ impl Purges {
                 let may_have_more = damage.frames() > 0 && head.spilled_bytes() > 0;
                 let parts = found.or_else(|| may_have_more.then(|| all_parts(head)));
                 self.needs_checkpoint |= parts.is_some();
-                clear_head(&permit, services, &purge, parts).await?;
+                clear_head(&permit, services, head, &purge, parts).await?;
                 if self.needs_checkpoint {
                     head.finish_checkpoint(head.checkpoint().await?)?;
                     self.needs_checkpoint = false;
@@ -44,7 +49,8 @@ impl Purges {
             }
             Purge::Series(erasures) => {
                 let permit = blocks.custody().permit::<CleanDisk>().map_err(StorageError::from)?;
-                clear_head(&permit, services, &purge, Some(found.unwrap_or_default())).await?;
+                clear_head(&permit, services, head, &purge, Some(found.unwrap_or_default()))
+                    .await?;
                 let blocks = blocks.clone();
                 let erasures = erasures.clone();
                 let journal = head.journal().clone();
@@ -67,28 +73,30 @@ impl Purges {
 async fn clear_head<A>(
     _: &Permit<A>,
     services: &Services,
+    head: &HeadOwner,
     purge: &Purge,
     parts: Option<Vec<PartId>>,
 ) -> Result<(), NodeError> {
     if let Some(parts) = parts {
         // A part that fails may have none of the data.
-        let _ = flush(services, parts).await;
-        on_head(services, purge, forget).await?;
+        let _ = flush(services, head, parts).await;
+        on_head(services, head, purge, forget).await?;
     }
-    if on_head(services, purge, parts_with).await?.is_some() {
+    if on_head(services, head, purge, parts_with).await?.is_some() {
         return Err(StorageError::Invalid("the head still has some of it".to_owned()).into());
     }
     // Else a crash could bring back a part whose blocks are deleted.
-    let journal = services.head.journal();
+    let journal = head.journal();
     Ok(journal.wait_durable(journal.last_staged()).await.map_err(StorageError::from)?)
 }
 
 async fn on_head<T: Send + 'static>(
     services: &Services,
+    head: &HeadOwner,
     purge: &Purge,
-    work: fn(&Head, &Purge) -> Result<T, StorageError>,
+    work: fn(&HeadOwner, &Purge) -> Result<T, StorageError>,
 ) -> Result<T, NodeError> {
-    let head = services.head.clone();
+    let head = head.clone();
     let purge = purge.clone();
     Ok(run_blocking(&*services.threads, move || work(&head, &purge)).await??)
 }
@@ -98,7 +106,7 @@ fn all_parts(head: &Head) -> Vec<PartId> {
 }
 
 /// The parts that may have samples to purge; `None` if the head does not even know the series.
-fn parts_with(head: &Head, purge: &Purge) -> Result<Option<Vec<PartId>>, StorageError> {
+fn parts_with(head: &HeadOwner, purge: &Purge) -> Result<Option<Vec<PartId>>, StorageError> {
     Ok(match purge {
         Purge::Tenants(all) => all.iter().any(|it| head.has_tenant(it)).then(|| all_parts(head)),
         Purge::Series(erasures) => {
@@ -109,7 +117,7 @@ fn parts_with(head: &Head, purge: &Purge) -> Result<Option<Vec<PartId>>, Storage
     })
 }
 
-fn forget(head: &Head, purge: &Purge) -> Result<(), StorageError> {
+fn forget(head: &HeadOwner, purge: &Purge) -> Result<(), StorageError> {
     match purge {
         Purge::Tenants(all) => all.iter().try_for_each(|tenant| head.forget_tenant(tenant)),
         Purge::Series(erasures) => {

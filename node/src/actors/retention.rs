@@ -1,18 +1,21 @@
-//! When local blocks are removed.
+//! Compaction's worker that removes local blocks past their retention.
 
 use std::time::Duration;
 
 use super::Services;
 use super::cutting::tick;
+use super::periodic::{Passed, Periodic};
 use crate::blocks::agreed::leased_ms;
 use crate::blocks::shipping::kept_min;
 use crate::config::Config;
 
 /// Longest time between two checks for expired blocks.
 const INTERVAL_MAX: Duration = Duration::from_secs(60);
+/// Time between two attempts to run for the first time.
+const FIRST_EVERY: Duration = Duration::from_secs(1);
 
 /// Time between two checks for expired blocks, if the cut actor looks every `tick`.
-pub(super) fn interval(tick: Duration) -> Duration {
+fn interval(tick: Duration) -> Duration {
     INTERVAL_MAX.min(tick * 10)
 }
 
@@ -23,9 +26,26 @@ pub fn removal_delay_max(config: &Config) -> Duration {
     interval(tick(config.tsdb.window_grace)) * 2 + kept_min(config)
 }
 
-/// Removes expired blocks. Without a lease the node does not know the time, so it removes nothing.
-pub(super) async fn retire(services: &Services) {
-    if let Some(now_ms) = leased_ms(&services.cluster) {
-        services.blocks.retire(now_ms, services.retention_ms, &services.metrics).await;
+#[derive(Clone)]
+pub(super) struct RetentionActor(pub Services);
+
+impl RetentionActor {
+    pub(super) fn pause(&self) -> Duration {
+        // Until the first run, queries ask the bucket for all times.
+        let has_run = self.0.blocks.local().kept_since_ms() != i64::MAX;
+        if has_run { interval(self.0.times.tick) } else { FIRST_EVERY }
+    }
+}
+
+impl Periodic for RetentionActor {
+    type State = ();
+
+    async fn pass(&self, _: &mut ()) -> Passed {
+        let Services { cluster, blocks, retention_ms, metrics, .. } = &self.0;
+        // Without a lease the node does not know the time, so it removes nothing.
+        if let Some(now_ms) = leased_ms(cluster) {
+            blocks.retire(now_ms, *retention_ms, metrics).await;
+        }
+        Ok(self.pause())
     }
 }

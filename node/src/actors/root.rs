@@ -2,14 +2,25 @@
 
 use std::time::Duration;
 
-use ractor::{Actor, ActorProcessingErr, ActorRef};
+use storage::head::HeadOwner;
 
 use super::ingest::Ingest;
 use super::replication::{self, Replication};
 use super::supervisor::Supervisor;
 use super::{Services, compaction, upload};
+use crate::blocks::Uploader;
 use crate::error::NodeError;
 use crate::write::lanes::LaneReader;
+
+/// What only one actor may use. All of them get [`Services`].
+pub(crate) struct Handles {
+    /// For ingest.
+    pub lanes: Vec<LaneReader>,
+    /// For compaction.
+    pub head: HeadOwner,
+    pub uploader: Uploader,
+    pub replication: replication::Parts,
+}
 
 /// The actors of a node.
 pub struct Actors {
@@ -23,13 +34,12 @@ impl Actors {
     /// Starts each actor after those that it needs.
     pub(crate) async fn start(
         services: &Services,
-        lanes: Vec<LaneReader>,
-        parts: Option<replication::Parts>,
+        Handles { lanes, head, uploader, replication }: Handles,
     ) -> Result<Actors, NodeError> {
         let ingest = Ingest::start(services, lanes).await?;
-        let upload = upload::start(services).await?;
-        let compaction = compaction::start(services).await?;
-        let replication = Replication::start(services, parts).await?;
+        let upload = upload::start(services, uploader).await?;
+        let compaction = compaction::start(services, head).await?;
+        let replication = Replication::start(services, Some(replication)).await?;
         Ok(Actors { ingest, replication, compaction, upload })
     }
 
@@ -45,25 +55,5 @@ impl Actors {
         self.compaction.stop().await;
         self.upload.stop().await;
         self.ingest.stop().await;
-    }
-}
-
-/// State of [`Root`].
-pub type State = Actors;
-
-/// Runs the actors for a caller that runs lanes and links itself. [`crate::run::Node`] does all.
-pub struct Root;
-
-impl Actor for Root {
-    type Msg = ();
-    type State = State;
-    type Arguments = Services;
-
-    async fn pre_start(
-        &self,
-        _: ActorRef<()>,
-        services: Services,
-    ) -> Result<State, ActorProcessingErr> {
-        Ok(Actors::start(&services, Vec::new(), None).await?)
     }
 }

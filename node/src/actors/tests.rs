@@ -49,7 +49,7 @@ async fn ingest_refuses_and_ends_the_node_after_a_failed_sync() {
 #[tokio::test(start_paused = true)]
 async fn compaction_flushes_each_part_once_and_tells_upload() {
     let rig = Rig::new().await;
-    let _actor = compaction::start(&rig.services).await.unwrap();
+    let _actor = compaction::start(&rig.services, rig.head.clone()).await.unwrap();
     assert!(rig.write("a", "up").await);
     let parts = rig.parts();
     tokio::try_join!(rig.mail().flush(parts.clone()), rig.mail().flush(parts.clone())).unwrap();
@@ -64,7 +64,7 @@ async fn compaction_flushes_each_part_once_and_tells_upload() {
 #[tokio::test(start_paused = true)]
 async fn compaction_reports_a_failed_flush_and_keeps_the_samples() {
     let rig = Rig::new().await;
-    let _actor = compaction::start(&rig.services).await.unwrap();
+    let _actor = compaction::start(&rig.services, rig.head.clone()).await.unwrap();
     assert!(rig.write("a", "up").await);
     settle().await;
     rig.disk.set_capacity_bytes(Some(rig.disk.all_files().iter().map(|file| file.1).sum()));
@@ -77,7 +77,7 @@ async fn compaction_reports_a_failed_flush_and_keeps_the_samples() {
 #[tokio::test(start_paused = true)]
 async fn compaction_purges_a_tenant_and_spares_the_others() {
     let rig = Rig::new().await;
-    let _actor = compaction::start(&rig.services).await.unwrap();
+    let _actor = compaction::start(&rig.services, rig.head.clone()).await.unwrap();
     assert!(rig.write("a", "up").await && rig.write("b", "up").await);
     rig.mail().purge(Purge::Tenants(vec![tenant("a")])).await.unwrap();
     assert!(!rig.head_after_power_cut().has_tenant(&tenant("a")));
@@ -88,7 +88,7 @@ async fn compaction_purges_a_tenant_and_spares_the_others() {
 #[tokio::test(start_paused = true)]
 async fn compaction_purges_a_series_from_every_file_of_the_head() {
     let rig = Rig::new().await;
-    let _actor = compaction::start(&rig.services).await.unwrap();
+    let _actor = compaction::start(&rig.services, rig.head.clone()).await.unwrap();
     assert!(rig.write("a", "up").await && rig.write("a", "top_secret").await);
     let has_secret = || {
         let mut files = rig.disk.all_files().into_iter().map(|(path, _)| path);
@@ -126,7 +126,7 @@ async fn compaction_refuses_a_purge_whose_lease_ended_while_it_waited() {
     let late_start = async {
         rig.services.cluster.shutdown().await;
         tokio::time::sleep(Duration::from_secs(60)).await;
-        compaction::start(&rig.services).await.unwrap()
+        compaction::start(&rig.services, rig.head.clone()).await.unwrap()
     };
     let purge = rig.mail().purge(Purge::Tenants(vec![tenant("a")]));
     let (purged, _actor) = tokio::join!(purge, late_start);
@@ -149,7 +149,7 @@ async fn retention_warns_only_if_a_fault_keeps_old_blocks() {
     };
     assert!(!warns_of(&old).await, "the first list is still to come");
 
-    let _actor = upload::start(&rig.services).await.unwrap();
+    let _actor = upload::start(&rig.services, rig.uploader.clone()).await.unwrap();
     settle().await;
     rig.services.cluster.shutdown().await;
     tokio::time::sleep(Duration::from_secs(60)).await;
@@ -160,7 +160,7 @@ async fn retention_warns_only_if_a_fault_keeps_old_blocks() {
 #[tokio::test(start_paused = true)]
 async fn upload_ships_and_lists_when_it_is_told_to() {
     let rig = Rig::new().await;
-    let _actor = upload::start(&rig.services).await.unwrap();
+    let _actor = upload::start(&rig.services, rig.uploader.clone()).await.unwrap();
     let shipping = rig.shipping();
     settle().await;
     assert!(rig.write("a", "up").await);
@@ -183,7 +183,7 @@ async fn only_upload_marks_a_free_bucket() {
     let custody = rig.services.blocks.custody();
     assert!(custody.request_permit::<ClearBucket>().await.is_err());
     assert!(Marker::all_clusters(&*rig.bucket).await.unwrap().is_empty());
-    let _actor = upload::start(&rig.services).await.unwrap();
+    let _actor = upload::start(&rig.services, rig.uploader.clone()).await.unwrap();
     assert!(custody.request_permit::<ClearBucket>().await.is_ok());
 }
 
@@ -192,9 +192,9 @@ async fn upload_takes_a_bucket_only_from_the_cluster_that_is_named() {
     let old = Rig::new().await;
     assert!(old.write("a", "up").await);
     old.cut().await;
-    let _old_actor = upload::start(&old.services).await.unwrap();
+    let _old_actor = upload::start(&old.services, old.uploader.clone()).await.unwrap();
     let new = Rig::on(old.bucket.clone(), 2).await;
-    let _actor = upload::start(&new.services).await.unwrap();
+    let _actor = upload::start(&new.services, new.uploader.clone()).await.unwrap();
     let from = old.services.cluster.state().cluster_id.map(|id| id.to_string());
 
     let refused = new.mail().claim(None).await.unwrap_err();
@@ -241,7 +241,7 @@ async fn replication_reports_a_flush_only_after_compaction_and_upload() {
     assert!(rig.mail().head.take().is_none());
     assert!(cluster.state().flush_wanted(cluster.node_id()).is_some());
 
-    let _upload = upload::start(&rig.services).await.unwrap();
+    let _upload = upload::start(&rig.services, rig.uploader.clone()).await.unwrap();
     settle().await;
     assert_eq!(cluster.state().flush_wanted(cluster.node_id()), None);
     assert_eq!(rig.shipping().index().list().len(), 1);

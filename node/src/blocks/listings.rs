@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use storage::StorageError;
-use storage::bucket::{BucketIndex, CacheDir, ListKey, Listing, Refreshed, SavedLists};
+use storage::bucket::{CacheDir, IndexOwner, ListKey, Listing, Refreshed, SavedLists};
 use tokio::sync::watch;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
@@ -51,10 +51,9 @@ pub const NEW_MS: i64 = 2 * 24 * 3_600 * 1_000;
 /// Folder of the copies of lists within the data directory.
 const DIRECTORY: &str = "bucket-list";
 
-/// See the module.
 pub struct Listings {
     pub(super) cluster: Cluster,
-    pub(super) index: Arc<BucketIndex>,
+    pub(super) index: IndexOwner,
     copies: CacheDir,
     /// Known once the cluster is founded.
     saved: OnceLock<SavedLists>,
@@ -141,10 +140,10 @@ impl Known {
 
 impl Listings {
     /// No list yet. Copies of lists go into the data directory.
-    pub fn new(
+    pub(super) fn new(
         cluster: &Cluster,
         env: &Env,
-        index: &Arc<BucketIndex>,
+        index: IndexOwner,
         data_directory: &Path,
         is_private: bool,
         age_max: Duration,
@@ -162,7 +161,7 @@ impl Listings {
             started_ms: OnceLock::new(),
             is_audited: AtomicBool::new(false),
             cluster: cluster.clone(),
-            index: index.clone(),
+            index,
             copies,
             saved: OnceLock::new(),
             is_private,
@@ -221,7 +220,7 @@ impl Listings {
     }
 
     /// Loads the newest list, or lists the bucket if that is due here.
-    pub async fn refresh_if_due(&self, interval: Duration) {
+    pub(super) async fn refresh_if_due(&self, interval: Duration) {
         let lister = &mut *self.lister.lock().await;
         self.follow_state();
         if let Some(now_ms) = self.cluster.lease().cluster_time_ms() {

@@ -72,22 +72,8 @@ pub(crate) struct Rebuild<'a> {
     is_preview: bool,
 }
 
-impl Listings {
-    /// Makes the bucket this cluster's. `from` is the cluster to which it belongs so far. The nodes
-    /// then upload every block that it lacks.
-    ///
-    /// # Errors
-    /// Also if it belongs to another one.
-    pub async fn claim(&self, from: Option<&str>) -> Result<(), StorageError> {
-        let Listings { cluster, index, .. } = self;
-        let rebuild =
-            Rebuild { cluster, index, listings: self, kept_since_ms: i64::MIN, is_preview: false };
-        rebuild.claim(from).await.map(drop)
-    }
-}
-
 impl<'a> Rebuild<'a> {
-    pub(crate) fn of(cluster: &'a Cluster, shipping: &'a Shipping) -> Rebuild<'a> {
+    pub(super) fn of(cluster: &'a Cluster, shipping: &'a Shipping) -> Rebuild<'a> {
         let kept_since_ms = shipping.local().kept_since_ms();
         Rebuild {
             cluster,

@@ -11,7 +11,7 @@ use proto::TenantName;
 use storage::StorageError;
 use storage::block::{BlockMeta, LocalBlocks, ReadOptions};
 use storage::bucket::{
-    BucketIndex, DiskPages, LocalBlock, Uploaded, is_marked, is_shipped, upload,
+    BucketIndex, DiskPages, IndexOwner, LocalBlock, Uploaded, is_marked, is_shipped, upload,
 };
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
@@ -120,7 +120,7 @@ impl Shipping {
     ) -> Shipping {
         let cache_bytes = usize::try_from(config.store.cache_bytes).unwrap_or(usize::MAX);
         let index = BucketIndex::new(bucket, read, cache_bytes).with_disk(pages);
-        let index = Arc::new(index.with_selections(local.selections().cloned()));
+        let index = IndexOwner::new(index.with_selections(local.selections().cloned()));
         let age_max = list_age_max(config);
         let path = &config.tsdb.path;
         Shipping {
@@ -128,8 +128,8 @@ impl Shipping {
             threads: env.threads.clone(),
             cluster: cluster.clone(),
             local: local.clone(),
-            listings: Listings::new(cluster, env, &index, path, is_private, age_max),
-            index,
+            index: index.shared().clone(),
+            listings: Listings::new(cluster, env, index, path, is_private, age_max),
             shipped: Mutex::default(),
             uploaded: Mutex::default(),
             marked: Mutex::default(),
@@ -220,7 +220,7 @@ impl Shipping {
 
     /// Uploads the blocks that are not in the bucket yet, oldest first, several at the same time.
     /// If one fails, the others are still uploaded, and the next call tries it again.
-    pub async fn upload_all(&self, metrics: &Metrics) {
+    pub(super) async fn upload_all(&self, metrics: &Metrics) {
         metrics.blocks_unshipped.set(self.waiting().len() as i64);
         // Only the listing shows which blocks a compactor has merged; those must not return.
         if !self.listings.first().await {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::Cluster;
 use storage::StorageError;
 use storage::cut::reconcile;
-use storage::head::{Head, HeadOptions, ReplayProgress, ReplayThreads};
+use storage::head::{Head, HeadOptions, HeadOwner, ReplayProgress, ReplayThreads};
 
 use super::Start;
 use crate::blocks::Blocks;
@@ -35,7 +35,7 @@ impl Start {
         Ok(recorded.map_err(|error| StorageError::io("recording that head is gone", error))?)
     }
 
-    pub(super) async fn open_head(&self, progress: ReplayProgress) -> Result<Arc<Head>, NodeError> {
+    pub(super) async fn open_head(&self, progress: ReplayProgress) -> Result<HeadOwner, NodeError> {
         let defaults = HeadOptions::default();
         let head = &self.config.head;
         let options = HeadOptions {
@@ -62,7 +62,7 @@ impl Start {
             }
             Ok::<_, StorageError>(head)
         };
-        Ok(Arc::new(run_blocking(&*self.env.threads, open).await??))
+        Ok(HeadOwner::new(run_blocking(&*self.env.threads, open).await??))
     }
 
     /// What the head lacks because of damage.

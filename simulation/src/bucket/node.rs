@@ -17,6 +17,7 @@ use tokio::runtime::Builder;
 use ulid::Ulid;
 
 use super::model::{Piece, options, write_pieces};
+use storage::bucket::IndexOwner;
 
 const BLOCKS: &str = "/blocks";
 /// Small, so that some files are sent in parts.
@@ -48,7 +49,7 @@ pub fn finish<T>(future: impl Future<Output = T>) -> T {
 pub struct Node {
     bucket: Bucket,
     pub disk: MemoryFiles,
-    pub index: BucketIndex,
+    pub index: IndexOwner,
     /// Its list has the blocks that were whole before this time.
     pub listed_ms: i64,
     pub local: BTreeMap<Ulid, Arc<BlockMeta>>,
@@ -66,7 +67,7 @@ impl Node {
     pub fn new(bucket: Bucket) -> Node {
         Node {
             disk: MemoryFiles::default(),
-            index: BucketIndex::new(bucket.clone(), options(), 1 << 20),
+            index: IndexOwner::new(BucketIndex::new(bucket.clone(), options(), 1 << 20)),
             bucket,
             listed_ms: 0,
             local: BTreeMap::new(),
@@ -84,7 +85,7 @@ impl Node {
         std::mem::forget(self.task.take());
         self.waiting.clear();
         self.failures.clear();
-        self.index = BucketIndex::new(self.bucket.clone(), options(), 1 << 20);
+        self.index = IndexOwner::new(BucketIndex::new(self.bucket.clone(), options(), 1 << 20));
         self.listed_ms = 0;
     }
 

@@ -13,7 +13,7 @@ use storage::StorageError;
 use storage::block::{BlockMeta, LocalBlocks, ReadOptions, SelectionCache};
 use storage::cut::{CutTarget, cut_part};
 use storage::erase::TenantTombstones;
-use storage::head::{Head, HeadOptions, PartId};
+use storage::head::{Head, HeadOptions, HeadOwner, PartId};
 use ulid::Ulid;
 
 use crate::engine::knobs::Knobs;
@@ -28,7 +28,7 @@ const SPARE_SEGMENTS_MAX: usize = 2;
 
 /// See the module.
 pub struct Node {
-    pub head: Arc<Head>,
+    pub head: HeadOwner,
     pub blocks: LocalBlocks,
     files: Arc<dyn Files>,
     has_lost_chunks: Arc<AtomicBool>,
@@ -65,7 +65,7 @@ impl Node {
         let blocks = LocalBlocks::open(files.clone(), Path::new("/data/blocks"), read)?;
         // So small that it overflows.
         let blocks = blocks.with_selections(SelectionCache::new(64 << 10));
-        Ok(Node { head: Arc::new(head), blocks, files, has_lost_chunks: Arc::default() })
+        Ok(Node { head: HeadOwner::new(head), blocks, files, has_lost_chunks: Arc::default() })
     }
 
     /// Lets reads go on without damaged chunks, as a real node does.

@@ -42,7 +42,7 @@ impl BucketIndex {
     }
 
     /// Records that a later list has the same blocks.
-    pub fn confirm(&self, listed_ms: i64) {
+    pub(crate) fn confirm(&self, listed_ms: i64) {
         self.listed.lock().1 = listed_ms;
         self.state.lock().listed_ms = listed_ms;
     }

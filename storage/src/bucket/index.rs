@@ -86,7 +86,7 @@ impl BucketIndex {
     }
 
     /// Says how blocks of others are read. If that is new, returns what can be read now.
-    pub fn set_foreign(&self, foreign: Option<ForeignBlocks>) -> Option<Refreshed> {
+    pub(crate) fn set_foreign(&self, foreign: Option<ForeignBlocks>) -> Option<Refreshed> {
         let options = self.state.lock().options.clone();
         if options.foreign == foreign {
             return None;
@@ -96,7 +96,7 @@ impl BucketIndex {
     }
 
     /// Says whose blocks are left out. If that is new, returns what can be read now.
-    pub fn set_deleted(&self, deleted: DeletedTenants) -> Option<Refreshed> {
+    pub(crate) fn set_deleted(&self, deleted: DeletedTenants) -> Option<Refreshed> {
         let is_new = *self.state.lock().deleted != deleted;
         is_new.then(|| self.read_with(self.options(), Arc::new(deleted)))
     }
@@ -245,7 +245,7 @@ impl BucketIndex {
     }
 
     /// Asks for some blocks whose files the store did not hand out, so that no query has to.
-    pub async fn recheck_withheld(&self) {
+    pub(crate) async fn recheck_withheld(&self) {
         let passing: Vec<Ulid> = self.state.lock().damaged.passing().take(RECHECKS_MAX).collect();
         for ulid in passing {
             self.recheck(ulid).await;
@@ -268,7 +268,7 @@ impl BucketIndex {
     }
 
     /// Reads the blocks of this list from now on, which was made at `listed_ms`.
-    pub fn adopt(&self, listing: Listing, listed_ms: i64) -> Refreshed {
+    pub(crate) fn adopt(&self, listing: Listing, listed_ms: i64) -> Refreshed {
         *self.listed.lock() = (Arc::new(listing), listed_ms);
         self.read_since.lock().clear();
         let deleted = self.state.lock().deleted.clone();

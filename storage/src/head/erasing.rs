@@ -58,7 +58,7 @@ impl Head {
 
     /// Removes the exemplars that a tenant's tombstones cover, and the matching series that have no
     /// samples in the head. A replay brings the exemplars back until a checkpoint is finished.
-    pub fn forget_deleted(
+    pub(crate) fn forget_deleted(
         &self,
         tenant: &TenantName,
         tombstones: &Tombstones,

@@ -88,7 +88,7 @@ impl Head {
     ///
     /// # Errors
     /// `Journal`: the part may be closed in some partitions only; retry.
-    pub fn close_part(&self, id: PartId) -> Result<Position, StorageError> {
+    pub(crate) fn close_part(&self, id: PartId) -> Result<Position, StorageError> {
         for number in 0..self.partitions() {
             let mut partition = self.partition(number).lock();
             if partition.parts.open_number(id.window_start_ms) <= id.number {
@@ -102,7 +102,7 @@ impl Head {
 
     /// Calls [`Head::close_part`] for the open part of a window, and also returns its id. If a
     /// crash left a part closed in some partitions only, that one counts as open.
-    pub fn close(&self, window_start_ms: i64) -> Result<(PartId, Position), StorageError> {
+    pub(crate) fn close(&self, window_start_ms: i64) -> Result<(PartId, Position), StorageError> {
         let numbers = (0..self.partitions())
             .map(|number| self.partition(number).lock().parts.open_number(window_start_ms));
         let id = PartId { window_start_ms, number: numbers.min().unwrap_or(0) };
@@ -149,7 +149,7 @@ impl Head {
     /// It need not wait for the journal: if a crash undoes it, the part is there again, closed, and
     /// its blocks are found again. Queries must read the head first and blocks afterwards, to miss
     /// nothing.
-    pub fn drop_part(&self, id: PartId) -> Result<(), StorageError> {
+    pub(crate) fn drop_part(&self, id: PartId) -> Result<(), StorageError> {
         self.check_part(id)?;
         for number in 0..self.partitions() {
             let mut partition = self.partition(number).lock();
@@ -185,13 +185,13 @@ impl Head {
     }
 
     /// Removes the series without samples that need not be kept any more; see [`Head::drop_part`].
-    pub fn forget_idle(&self) -> Result<(), StorageError> {
+    pub(crate) fn forget_idle(&self) -> Result<(), StorageError> {
         (0..self.partitions()).try_for_each(|number| self.sweep_partition(number))
     }
 
     /// Removes a tenant's metadata and exemplars, and those of its series whose samples are all in
     /// blocks. A replay brings the first two back until a checkpoint is finished.
-    pub fn forget_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
+    pub(crate) fn forget_tenant(&self, tenant: &TenantName) -> Result<(), StorageError> {
         let mut metadata = self.metadata_store().lock();
         metadata.remove(tenant);
         self.shared().memory.set_metadata(metadata.held_bytes());

@@ -16,16 +16,6 @@ const NEED_A_PERMIT: [&str; 10] = [
     ".start_afresh(",
 ];
 
-/// A call, and the files below `node/src` that may make it.
-const OWNERS: [(&str, &[&str]); 6] = [
-    ("blocks.cut(", &["actors/cutting.rs"]),
-    ("cutting::{", &["actors/cut.rs", "actors/early_cut.rs", "actors/purge.rs"]),
-    ("head.forget_", &["actors/early_cut.rs", "actors/purge.rs"]),
-    ("Rebuild::of(", &["actors/takeover.rs"]),
-    (".refresh_if_due(", &["actors/ticking.rs"]),
-    ("blocks.upload(", &["actors/ticking.rs"]),
-];
-
 fn node_files() -> impl Iterator<Item = Source> {
     let all = files(&[".rs"]).into_iter();
     all.filter(|source| source.path.starts_with("node/src/") && !source.path.contains("/tests"))
@@ -49,19 +39,6 @@ fn a_function_that_changes_blocks_has_a_permit() {
     }
     assert_none("calls without a permit", wrong);
     assert!(unseen.is_empty(), "these calls were renamed: {unseen:?}");
-}
-
-#[test]
-fn only_its_actor_changes_the_head_or_the_bucket() {
-    let mut wrong = Vec::new();
-    for source in node_files() {
-        for (call, owners) in OWNERS {
-            if !owners.iter().any(|owner| source.path.ends_with(owner)) {
-                wrong.extend(lines(&source, |line| line.contains(call)));
-            }
-        }
-    }
-    assert_none("send a message of node/src/blocks/messages.rs instead", wrong);
 }
 
 /// A module counts together with its children.

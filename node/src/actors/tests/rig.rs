@@ -11,15 +11,15 @@ use journal::files::memory::MemoryFiles;
 use proto::ids::tenant_seed;
 use proto::{Epoch, Labels, SampleBatch, SeriesId};
 use storage::cut::CutPolicy;
-use storage::head::{Head, HeadOptions};
+use storage::head::{Head, HeadOptions, HeadOwner};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::*;
 use crate::actors::Times;
 use crate::actors::ingest::Ingest;
-use crate::blocks::Blocks;
 use crate::blocks::shipping::{Shipping, open_bucket};
+use crate::blocks::{Blocks, Uploader};
 use crate::config::{Config, millis};
 use crate::damage::{JournalDamage, Kept};
 use crate::env::{Clients, Env, GrpcListener, Listen, Threads};
@@ -78,6 +78,8 @@ impl Threads for Alone {
 /// Only the ingest actor runs, since nothing is durable without it.
 pub(super) struct Rig {
     pub services: Services,
+    pub head: HeadOwner,
+    pub uploader: Uploader,
     pub disk: Arc<MemoryFiles>,
     pub bucket: Arc<InMemory>,
     pub fatal: mpsc::UnboundedReceiver<String>,
@@ -99,7 +101,8 @@ impl Rig {
         config.tsdb.path = "/data".into();
         // Within a test, only a message leads to a second listing or upload.
         config.store.sync_interval = Duration::from_secs(1_800);
-        let head = Arc::new(open_head(disk.clone()));
+        let owner = HeadOwner::new(open_head(disk.clone()));
+        let head = owner.shared().clone();
         let opened = open_bucket(&config, &env).unwrap();
         let kept = Kept::of_empty(i64::MAX, WINDOW_MS);
         let damage = JournalDamage::open(disk.clone(), "/data/head/damage".into(), &[], 0, kept);
@@ -110,8 +113,9 @@ impl Rig {
             late_every_ms: WINDOW_MS,
             late_samples_max: u64::MAX,
         };
+        let uploader = Blocks::open(&config, &env, &cluster, opened).await.unwrap();
         let services = Services {
-            blocks: Blocks::open(&config, &env, &cluster, opened).await.unwrap(),
+            blocks: uploader.blocks().clone(),
             cluster,
             head: head.clone(),
             damage: Arc::new(damage.unwrap()),
@@ -128,7 +132,7 @@ impl Rig {
         };
         let (lanes, readers) = Lanes::new(head, env.limits, 1);
         let _ingest = Ingest::start(&services, readers).await.unwrap();
-        Rig { services, disk, bucket, fatal, lanes, _ingest }
+        Rig { services, head: owner, uploader, disk, bucket, fatal, lanes, _ingest }
     }
 
     /// Sends a lane one sample, and returns whether it was acknowledged.
@@ -144,7 +148,7 @@ impl Rig {
 
     /// Does the work of the compaction actor, and tells nobody.
     pub(super) async fn cut(&self) {
-        cutting::flush(&self.services, self.parts()).await.unwrap();
+        cutting::flush(&self.services, &self.head, self.parts()).await.unwrap();
     }
 
     pub(super) fn head_after_power_cut(&self) -> Head {
