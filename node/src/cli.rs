@@ -7,6 +7,7 @@
 //! ```
 
 mod admin;
+mod arguments;
 mod bucket;
 mod check;
 mod cluster;
@@ -35,6 +36,9 @@ mod restore;
 mod retention;
 mod ring;
 mod rules;
+mod scratch;
+#[cfg(test)]
+pub(crate) mod sent;
 mod series;
 mod sessions;
 mod settings;
@@ -53,7 +57,8 @@ use std::process::ExitCode;
 
 use clap::ArgMatches;
 
-use crate::{bench, demo};
+use crate::bench;
+use crate::demo;
 
 pub use error::CliError;
 

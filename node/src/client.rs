@@ -11,7 +11,7 @@ pub mod remote_write;
 pub use storage::tls;
 
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use std::path::Path;
 use std::time::Duration;

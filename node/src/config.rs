@@ -11,6 +11,7 @@ mod debug;
 pub(crate) mod endpoints;
 mod error;
 mod file;
+mod inputs;
 mod layers;
 mod listeners;
 mod log;
@@ -21,6 +22,7 @@ mod reference;
 pub(crate) mod removed;
 mod rule_objects;
 mod rules;
+pub(crate) mod sections;
 mod suggest;
 pub(crate) mod table;
 #[cfg(test)]
@@ -38,9 +40,10 @@ pub(crate) use self::compact::retention;
 pub use self::compact::{CompactConfig, CompactMode};
 pub use self::debug::DebugConfig;
 pub use self::error::{ConfigError, Origin};
-pub(crate) use self::file::{matching, matching_in, read_bytes, read_file};
+pub(crate) use self::file::{decoded, matching, matching_in, read_bytes, read_file};
+pub use self::inputs::{Given, Inputs, Layer};
+pub use self::layers::FILE_BYTES_MAX;
 pub(crate) use self::layers::LOGIN_VARIABLE;
-pub use self::layers::{FILE_BYTES_MAX, Given, Inputs, Layer};
 pub use self::log::{LogConfig, LogFormat, LogLevel};
 pub use self::node::Roles;
 pub(crate) use self::query::DEFAULT_REPLICA_LABELS;
@@ -53,7 +56,6 @@ pub use self::rules::{RulePattern, RulesConfig};
 pub use self::tsdb::{HeadConfig, TsdbConfig};
 pub(crate) use self::value::rfc3339_ms;
 pub use self::whole::Config;
-pub(crate) use file::decoded;
 
 /// Printed in place of a secret.
 const MASK: &str = "<hidden>";

@@ -11,7 +11,7 @@ use journal::files::Files;
 use object_store::ObjectStore;
 use tokio::sync::watch;
 
-use crate::NodeError;
+use crate::error::NodeError;
 use crate::server::serving::HttpListener;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;

@@ -465,6 +465,12 @@ impl Metrics {
         self.worker_passes.get_or_create(&WorkerLabels { worker }).inc();
     }
 
+    /// Counts a record that was sent to a replica.
+    pub(crate) fn count_copy(&self, is_durable: bool) {
+        let result = if is_durable { "durable" } else { "unavailable" };
+        self.replications.get_or_create(&ResultLabels { result }).inc();
+    }
+
     pub(crate) fn count_bucket_request(&self, request: CountedRequest) {
         let CountedRequest { operation, has_failed, bytes } = request;
         let result = if has_failed { "failure" } else { "success" };

@@ -47,6 +47,7 @@ mod links;
 mod missed;
 mod notifier;
 pub(crate) mod objects;
+mod outcome;
 mod readers;
 mod reporting;
 mod results;

@@ -32,14 +32,15 @@ use crate::read::sources::restarts::Restarts;
 use crate::read::{Admission, Querier};
 use crate::readiness::Readiness;
 use crate::ruler::RulerThread;
+use crate::snapshot;
 use crate::tenants::cpu_quota::CpuQuotas;
 use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::quota::{Quota, Usage};
 use crate::thanos::{StoreApi, ThanosServer};
+use crate::tracking;
 use crate::write::Ingester;
 use crate::write::lanes::{LaneReader, Lanes};
 use crate::write::ownership::OwnedQuota;
-use crate::{snapshot, tracking};
 
 mod edges;
 mod head;

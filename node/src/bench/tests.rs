@@ -8,8 +8,8 @@ use proto::{Labels, TenantName};
 
 use super::verify::Samples;
 use super::*;
+use crate::cli::sent::decode;
 use crate::client::query;
-use crate::client::tests::decode;
 
 const NOW_MS: i64 = 1_700_000_000_000;
 

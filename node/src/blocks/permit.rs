@@ -57,7 +57,7 @@ pub(crate) trait Action {
 macro_rules! table {
     ($($(#[$doc:meta])* $action:ident: $reads:ident, [$($obstacle:ident),*];)*) => {$(
         $(#[$doc])*
-        pub(crate) enum $action {}
+        pub enum $action {}
 
         impl Action for $action {
             const READS: Reads = Reads::$reads;

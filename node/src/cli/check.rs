@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use storage::objstore::ObjstoreConfig;
 
-use super::node::chain;
+use super::error::chain;
 use crate::config::{BucketConfig, Config};
 use crate::process::OperatorFiles;
 use crate::tenants::limits_file::Limits;

@@ -10,7 +10,7 @@ use self::queries::{Query, Variables};
 use self::results::{Leniency, Outcome};
 use self::systems::Systems;
 use super::admin::saved_session;
-use super::command::asks_a_node;
+use super::arguments::asks_a_node;
 use super::grid::printable;
 use super::remote::{Remote, naming, url_of};
 use super::times::{self, time_ms};

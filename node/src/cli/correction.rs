@@ -22,7 +22,7 @@ use super::admin::{ApiResponse, Question};
 use super::bucket::open_bucket_to_write;
 use super::cluster::is_confirmed;
 use super::grid::printable;
-use super::import::Scratch;
+use super::scratch::Scratch;
 use super::times::seconds;
 use super::{CliError, notation, print};
 use crate::backfill::{HOUR_MS, date};

@@ -16,7 +16,7 @@ use self::sender::Sender;
 use self::sink::Sink;
 use self::source::{Miss, Source};
 use self::state::{Piece, State, StateFile};
-use super::command::{example, node_arguments};
+use super::arguments::{example, node_arguments};
 use super::grid::printable;
 use super::progress::Bar;
 use super::times::{self, time_ms};

@@ -4,7 +4,8 @@
 use std::ffi::OsString;
 
 use super::CliError;
-use crate::config::table::{Kind, find};
+use crate::config::sections::find;
+use crate::config::table::Kind;
 use crate::config::{removed, thanos};
 
 /// Takes `no-` before the name of a switch for the value `false`, as Thanos does.

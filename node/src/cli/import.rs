@@ -3,7 +3,6 @@
 mod dependents;
 mod input;
 mod report;
-mod scratch;
 mod sieving;
 mod sources;
 mod victoria;
@@ -23,15 +22,15 @@ use storage::import::{ExportOptions, Importer, Progress, SORT_BYTES, Target, Tex
 use storage::objstore::Bucket;
 
 use super::admin::Question;
+use super::arguments::{asks_a_node, example};
 use super::bucket::{config_argument, open_bucket_to_write, warn};
-use super::command::{asks_a_node, example};
 use super::correction::{self, Scope, unchanged};
 use super::grid::printable;
+use super::scratch::Scratch;
 use super::{CliError, print, times};
 use crate::config::value::{label_name, labels};
 use crate::http::responses::bucket::{BucketOverview, ImportRules};
 use report::Report;
-pub(super) use scratch::Scratch;
 use sources::Source;
 
 /// A later sample has a wrong timestamp. It would never expire.

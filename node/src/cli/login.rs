@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use super::CliError;
 use super::admin::Question;
-use super::command::{asks_a_node, example};
+use super::arguments::{asks_a_node, example};
 use super::grid::{Grid, printable};
 use super::sessions;
 use crate::config::TimeBound;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::ArgMatches;
 use tokio::runtime::Runtime;
 
+use super::error::chain;
 use super::{CliError, settings, zone};
 use crate::process::run_node;
 use crate::telemetry;
@@ -33,22 +34,6 @@ fn run_and_end<T>(runtime: Runtime, node: impl Future<Output = T>) -> T {
     let outcome = runtime.block_on(node);
     runtime.shutdown_timeout(EXIT_WAIT_MAX);
     outcome
-}
-
-/// The error and its causes, on one line.
-pub(super) fn chain(error: &(dyn Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let words = error.to_string();
-        // Some errors repeat the text of their cause.
-        if !text.contains(&words) {
-            text.push_str(": ");
-            text.push_str(&words);
-        }
-        cause = error.source();
-    }
-    text.replace('\n', " ")
 }
 
 #[cfg(test)]

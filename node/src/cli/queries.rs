@@ -6,7 +6,7 @@ use query::syntax::{duration_text, parse};
 use serde::Deserialize;
 
 use super::admin::Question;
-use super::command::{asks_a_node, example, group};
+use super::arguments::{asks_a_node, example, group};
 use super::grid::{Grid, printable};
 use super::{CliError, chosen};
 use crate::tracking::top::TopQuery;

@@ -8,7 +8,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::admin::{ApiResponse, Question};
-use super::command::{example, node_arguments, output};
+use super::arguments::{example, node_arguments, output};
 use super::grid::{Grid, printable};
 use super::times::{self, seconds, time_ms};
 use super::{CliError, notation, partial, print};

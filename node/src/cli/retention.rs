@@ -6,8 +6,8 @@ use storage::survey::Amount;
 
 use super::CliError;
 use super::admin::Question;
+use super::arguments::{asks_a_node, example, group};
 use super::cluster::is_confirmed;
-use super::command::{asks_a_node, example, group};
 use super::grid::{Grid, printable};
 use crate::http::responses::bucket::ExpiredBlocks;
 use crate::tenants::retention::time_text;

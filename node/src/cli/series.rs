@@ -8,8 +8,8 @@ use query::functions::rfc3339;
 use serde::Deserialize;
 
 use super::admin::{ApiResponse, Question};
+use super::arguments::{asks_a_node, example, group};
 use super::cluster::is_confirmed;
-use super::command::{asks_a_node, example, group};
 use super::grid::{Grid, printable};
 use super::{CliError, chosen, times};
 use crate::codes::Code;

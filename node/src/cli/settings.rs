@@ -8,7 +8,7 @@ use clap::parser::ValueSource;
 use super::memory::memory_bytes;
 use super::{CliError, check, chosen, preview, print};
 pub(super) use crate::config::read_file;
-use crate::config::table::{find, settings};
+use crate::config::sections::{find, settings};
 use crate::config::{
     Config, ConfigError, Effective, Given, Inputs, Layer, LogConfig, LogLevel, Origin, flags_page,
     thanos,

@@ -6,7 +6,7 @@ use clap::{ArgMatches, Command};
 
 use super::CliError;
 use super::admin::Question;
-use super::command::{asks_a_node, example};
+use super::arguments::{asks_a_node, example};
 use super::grid::{Grid, printable};
 use super::restore::section;
 use crate::config::TimeBound;

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use self::overrides::{Keys, Overrides};
 use super::CliError;
-use super::command::example;
+use super::arguments::example;
 use super::grid::printable;
 use crate::config::value::switch;
 use crate::config::{FILE_BYTES_MAX, read_file};

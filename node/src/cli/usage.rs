@@ -6,7 +6,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 use proto::labels::METRIC_NAME;
 
 use super::admin::{ApiResponse, Question};
-use super::command::{example, node_arguments, output};
+use super::arguments::{example, node_arguments, output};
 use super::grid::{Grid, printable};
 use super::times::{self, seconds, time_ms};
 use super::{CliError, notation, partial, print};

@@ -10,7 +10,7 @@ pub fn compress(request: &RequestWriter) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::client::tests::decode;
+    use crate::cli::sent::decode;
     use proto::Labels;
 
     fn labels(pairs: &[(&str, &str)]) -> Labels {

@@ -1,4 +1,4 @@
-//! A remote-write request taken apart again, and a sender against a server with a script.
+//! A sender against a server with a script.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,43 +10,6 @@ use proto::{Labels, TenantName};
 
 use super::remote_write::{RemoteWriter, RetryLimits, TENANT_HEADER};
 use super::{ClientError, http, query};
-
-/// The series of a compressed request, with (timestamp, value) of each sample.
-pub(crate) fn decode(body: &[u8]) -> Vec<(Labels, Vec<(i64, f64)>)> {
-    let protobuf = snap::raw::Decoder::new().decompress_vec(body).unwrap();
-    let mut rest = protobuf.as_slice();
-    let mut series = Vec::new();
-    while !rest.is_empty() {
-        assert_eq!(take_uvarint(&mut rest), Some(0x0a), "WriteRequest.timeseries");
-        series.push(decode_series(take_bytes(&mut rest).unwrap()));
-    }
-    series
-}
-
-fn decode_series(mut rest: &[u8]) -> (Labels, Vec<(i64, f64)>) {
-    let mut labels = Vec::new();
-    let mut samples = Vec::new();
-    while !rest.is_empty() {
-        let field = rest;
-        let tag = take_uvarint(&mut rest).unwrap();
-        let message = take_bytes(&mut rest).unwrap();
-        match tag {
-            0x0a => labels.extend_from_slice(&field[..field.len() - rest.len()]),
-            0x12 => samples.push(decode_sample(message)),
-            other => panic!("unknown tag {other:#x} in a TimeSeries"),
-        }
-    }
-    (Labels::from_canonical(labels.into()).unwrap(), samples)
-}
-
-fn decode_sample(message: &[u8]) -> (i64, f64) {
-    assert_eq!((message[0], message[9]), (0x09, 0x10));
-    let value = f64::from_le_bytes(message[1..9].try_into().unwrap());
-    let mut rest = &message[10..];
-    let timestamp = take_uvarint(&mut rest).unwrap() as i64;
-    assert!(rest.is_empty());
-    (timestamp, value)
-}
 
 /// Answers with each status of the script in turn, then 204; refuses what is not as it must be.
 struct Script {

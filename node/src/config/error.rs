@@ -4,8 +4,6 @@
 use std::fmt;
 use std::path::PathBuf;
 
-use super::table::Setting;
-
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
@@ -17,20 +15,6 @@ pub enum Origin {
     Environment,
     /// A flag.
     Flag,
-}
-
-impl Origin {
-    /// How the operator wrote the setting there.
-    pub fn spelling(&self, setting: &Setting) -> String {
-        let flag = setting.flag();
-        match self {
-            Origin::Flag | Origin::Default => flag,
-            Origin::Environment => format!("{} (flag {flag})", setting.env_name()),
-            Origin::File(path) => {
-                format!("{}: {} (flag {flag})", path.display(), setting.name)
-            }
-        }
-    }
 }
 
 /// A configuration that no node can run with.
@@ -81,24 +65,6 @@ pub enum ConfigError {
     /// Settings that do not go together, and what to do about it.
     #[error("{0}")]
     Contradiction(String),
-}
-
-impl ConfigError {
-    /// The error for a value that cannot be read.
-    pub(super) fn invalid(
-        setting: &Setting,
-        origin: &Origin,
-        value: &str,
-        reason: String,
-    ) -> ConfigError {
-        let example = match origin {
-            Origin::Environment => format!("{}={}", setting.env_name(), setting.example),
-            Origin::File(_) => format!("{}: {}", setting.name, setting.example),
-            Origin::Flag | Origin::Default => format!("--{}={}", setting.name, setting.example),
-        };
-        let setting = origin.spelling(setting);
-        ConfigError::Invalid { setting, value: value.to_owned(), reason, example }
-    }
 }
 
 /// Refuses settings that do not go together.

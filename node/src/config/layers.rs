@@ -8,8 +8,10 @@ use std::path::{Path, PathBuf};
 use serde::de::{Deserialize, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 
 use super::error::{ConfigError, Origin};
+use super::inputs::{Given, Inputs, Layer};
+use super::sections::{find, settings};
 use super::suggest::nearest;
-use super::table::{ENV_PREFIX, Setting, env_name, find, settings};
+use super::table::{ENV_PREFIX, Setting, env_name};
 use super::{removed, thanos, yaml};
 
 /// Largest configuration file, and largest bucket file, in bytes.
@@ -29,32 +31,6 @@ const OFF_IF_EMPTY: [&str; 6] = [
     "remote-write.client-server-name",
     "receive.tenant-certificate-field",
 ];
-
-/// The values that one place gives for a setting; only lists may have several.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Given {
-    /// The place.
-    pub origin: Origin,
-    /// The values.
-    pub values: Vec<String>,
-}
-
-/// Given settings by their names.
-pub type Layer = BTreeMap<&'static str, Given>;
-
-/// Everything that a configuration is made of.
-pub struct Inputs<'a> {
-    /// The flags.
-    pub flags: Layer,
-    /// The environment of the process.
-    pub environment: Vec<(OsString, OsString)>,
-    /// Name of this host, the default name of the node.
-    pub host_name: String,
-    /// Bytes of memory that this process may use.
-    pub memory_bytes: u64,
-    /// Reads a file, at most [`FILE_BYTES_MAX`] bytes.
-    pub read: &'a dyn Fn(&Path) -> std::io::Result<String>,
-}
 
 /// Puts file, environment and flags on top of each other. Also returns a warning for each key of
 /// the file that gets another value: the flags may be out of sight, in a systemd unit.

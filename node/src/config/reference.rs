@@ -2,7 +2,8 @@
 
 use std::fmt::Write;
 
-use super::table::{SECTIONS, Setting};
+use super::sections::SECTIONS;
+use super::table::Setting;
 
 const INTRODUCTION: &str = "\
 # Flags of `granary node`

@@ -5,32 +5,13 @@
 //! The flag of `tsdb.path` is `--tsdb.path`, its environment variable `GRANARY_TSDB_PATH` and its
 //! key in the configuration file `tsdb.path`.
 
+use super::Config;
 use super::error::{ConfigError, Origin};
-use super::layers::{Given, Inputs, Layer};
+use super::inputs::{Given, Inputs, Layer};
 use super::value::Reason;
-use super::{
-    Config, bucket, cluster, compact, debug, listeners, log, node, query, receive, rules, tsdb,
-};
 
 /// What every environment variable of granary begins with.
 pub const ENV_PREFIX: &str = "GRANARY_";
-
-/// The table, in the order of the help. A computed default may depend on settings further up.
-pub static SECTIONS: [Section; 10] = [
-    node::NODE,
-    listeners::LISTENERS,
-    cluster::CLUSTER,
-    receive::RECEIVE,
-    tsdb::STORAGE,
-    bucket::BUCKET,
-    compact::COMPACT,
-    query::QUERY,
-    rules::RULES,
-    log::LOG,
-];
-
-/// Settings for tests, which are in no section and so in no document.
-pub static UNDOCUMENTED: &[Setting] = debug::DEBUG;
 
 /// Settings below one heading of the help.
 #[derive(Debug)]
@@ -226,19 +207,42 @@ pub fn env_name(name: &str) -> String {
     format!("{ENV_PREFIX}{}", name.replace(['.', '-'], "_").to_ascii_uppercase())
 }
 
-/// All settings, in the order of the help.
-pub fn settings() -> impl Iterator<Item = &'static Setting> {
-    SECTIONS.iter().flat_map(|section| section.settings).chain(UNDOCUMENTED)
+impl Origin {
+    /// How the operator wrote the setting there.
+    pub fn spelling(&self, setting: &Setting) -> String {
+        let flag = setting.flag();
+        match self {
+            Origin::Flag | Origin::Default => flag,
+            Origin::Environment => format!("{} (flag {flag})", setting.env_name()),
+            Origin::File(path) => {
+                format!("{}: {} (flag {flag})", path.display(), setting.name)
+            }
+        }
+    }
 }
 
-/// Looks a setting up by its name.
-pub fn find(name: &str) -> Option<&'static Setting> {
-    settings().find(|setting| setting.name == name)
+impl ConfigError {
+    /// The error for a value that cannot be read.
+    pub(super) fn invalid(
+        setting: &Setting,
+        origin: &Origin,
+        value: &str,
+        reason: String,
+    ) -> ConfigError {
+        let example = match origin {
+            Origin::Environment => format!("{}={}", setting.env_name(), setting.example),
+            Origin::File(_) => format!("{}: {}", setting.name, setting.example),
+            Origin::Flag | Origin::Default => format!("--{}={}", setting.name, setting.example),
+        };
+        let setting = origin.spelling(setting);
+        ConfigError::Invalid { setting, value: value.to_owned(), reason, example }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::sections::{SECTIONS, find, settings};
     use std::collections::BTreeSet;
 
     #[test]

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::table::{DefaultValue, find, settings};
+use super::sections::{find, settings};
+use super::table::DefaultValue;
 use super::*;
 
 mod habits;

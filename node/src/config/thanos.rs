@@ -4,8 +4,8 @@
 mod flags;
 
 use self::flags::{FLAGS, SAME};
+use super::sections::settings;
 use super::suggest::nearest;
-use super::table::settings;
 
 /// The commands of Thanos that a node replaces, each with what to run.
 pub const COMMANDS: [(&str, &str); 5] = [
@@ -84,7 +84,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::config::table::find;
+    use crate::config::sections::find;
 
     #[test]
     fn the_page_in_docs_is_the_table() {

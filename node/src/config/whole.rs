@@ -8,7 +8,8 @@ use std::time::Duration;
 use storage::chunk::Packing;
 
 use super::rule_objects::RuleObjectsConfig;
-use super::table::{self, DefaultValue, Kind, SECTIONS, Surroundings, settings};
+use super::sections::{SECTIONS, find, settings};
+use super::table::{DefaultValue, Kind, Surroundings};
 use super::{
     BucketConfig, ClusterConfig, CompactConfig, ConfigError, DebugConfig, Effective, HeadConfig,
     Inputs, Layer, LogConfig, MASK, QueryConfig, ReceiveConfig, Roles, RulesConfig, StoreConfig,
@@ -233,7 +234,7 @@ impl Config {
     pub fn settings_to_show(&self) -> Vec<Effective> {
         let mut shown = self.settings();
         for (name, values) in &mut shown {
-            if table::find(name).is_some_and(|setting| setting.kind == Kind::Yaml) {
+            if find(name).is_some_and(|setting| setting.kind == Kind::Yaml) {
                 *values = vec![MASK.to_owned()];
             }
             if ["alertmanagers.url", "alert.query-url"].contains(name) {

@@ -35,8 +35,8 @@ use super::{
     ClientTls, Clients, Connection, Env, GrpcListener, Listen, LoadedFiles, PeerTls, StoreAddress,
     Threads,
 };
-use crate::NodeError;
 use crate::config::value::canonical_address;
+use crate::error::NodeError;
 use crate::server::serving::{HttpListener, TcpHttp};
 use crate::server::socket;
 use crate::tenants::limits_file::Limits;

@@ -19,7 +19,7 @@ pub(crate) struct LabelSet {
     is_changed: bool,
     encoded: Vec<u8>,
     /// The [bits](Pair::bit) of the labels whose values were looked at. One thread uses it, but a
-    /// `Cell` would take `Sync` from the public [`crate::write::RequestBuilder`].
+    /// `Cell` would take `Sync` from the public `RequestBuilder`.
     read: AtomicU64,
 }
 

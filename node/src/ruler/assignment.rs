@@ -15,8 +15,9 @@ use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::Ruler;
-use super::board::{Entry, Evaluated};
+use super::board::Entry;
 use super::definition::{Definition, Parsed};
+use super::outcome::Evaluated;
 use super::runner::{Orders, Runner};
 use crate::config::millis;
 use crate::metrics::ActorLabels;

@@ -9,7 +9,8 @@ use rules::Sample;
 use tokio::time::{Instant, sleep};
 
 pub(super) use self::retries::Retries;
-use super::board::Evaluated;
+use super::outcome::Evaluated;
+use super::outcome::{Deferred, Failure};
 use super::schedule::Patience;
 use super::source::{BATCH_RULES_MAX, Obstacle, TenantSource};
 use crate::config::millis;
@@ -20,21 +21,6 @@ mod retries;
 const SECOND_TRY_AFTER: Duration = Duration::from_secs(1);
 /// A bucket that takes longer to fail is not read for the alerts of a deferred rule.
 const QUICK_FAILURE: Duration = Duration::from_secs(1);
-
-#[derive(Clone)]
-pub(super) struct Deferred {
-    /// The first time that it has missed.
-    pub next_ms: i64,
-    /// `None` if it waits for its senders.
-    pub failure: Option<Failure>,
-}
-
-#[derive(Clone)]
-pub(super) struct Failure {
-    why: String,
-    /// How an alerting rule reads what is left meanwhile.
-    patience: Patience,
-}
 
 impl Deferred {
     fn new(next_ms: i64, why: String, failed_after: Duration) -> Deferred {

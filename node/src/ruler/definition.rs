@@ -11,7 +11,6 @@ use super::Ruler;
 use super::absence::{InSilence, fires_on_absence, in_silence};
 use super::links::{are_too_many, partners, query_of_origins};
 use super::missed::USUAL_DELAY_MS;
-use super::objects::is_of_object;
 use super::schedule::Timing;
 use crate::config::millis;
 use crate::tenants::stored_group::unpack;
@@ -273,6 +272,14 @@ fn urgent(groups: &[Arc<Group>]) -> Vec<bool> {
         }
     }
     is_urgent
+}
+
+/// How the namespaces of the groups of objects begin. The ruler API cannot change those.
+pub(super) const OBJECT_PREFIX: &str = "PrometheusRule:";
+
+/// Whether the groups of this namespace come from a PrometheusRule object.
+pub(crate) fn is_of_object(namespace: &str) -> bool {
+    namespace.starts_with(OBJECT_PREFIX)
 }
 
 #[cfg(test)]

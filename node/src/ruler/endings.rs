@@ -13,9 +13,10 @@ use tokio::time::sleep;
 
 use super::Ruler;
 use super::definition::{Definition, Named, Parsed};
+use super::links::quoted;
 use super::results::Results;
 use super::schedule::Patience;
-use super::source::{Obstacle, TenantSource, quoted};
+use super::source::{Obstacle, TenantSource};
 use crate::config::millis;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);

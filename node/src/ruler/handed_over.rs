@@ -7,9 +7,9 @@ use std::sync::Arc;
 use cluster::state::StoredGroup;
 use rules::{Rule, RuleState};
 
-use super::board::Outcome;
 use super::definition::Definition;
 use super::endings::Ending;
+use super::outcome::Outcome;
 use crate::tenants::stored_group::unpack;
 
 pub(super) struct HandedOver {

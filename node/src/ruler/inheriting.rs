@@ -8,11 +8,12 @@ use proto::labels::METRIC_NAME;
 use proto::{Labels, LabelsBuilder};
 use rules::{ALERTS_FOR_STATE, SavedAlert};
 
-use super::board::Outcome;
+use super::links::quoted;
 use super::missed::USUAL_DELAY_MS;
+use super::outcome::Outcome;
 use super::runner::Runner;
 use super::schedule::Patience;
-use super::source::{TenantSource, quoted};
+use super::source::TenantSource;
 
 /// Prometheus' default, which may be longer than that of granary's flag.
 const DEFAULT_INTERVAL_MS: i64 = 60_000;

@@ -7,8 +7,6 @@ use proto::labels::METRIC_NAME;
 use query::{Engine, Plan, QueryTimes};
 use rules::{Group, Rule};
 
-use super::source::quoted;
-
 /// With more rules it takes too long to find what each one reads.
 const ANALYSED_RULES_MAX: usize = 2_000;
 /// Most selectors that are checked for an alert. A sender's outage usually shows in all of them.
@@ -87,6 +85,11 @@ fn with_linked<'r>(
         next += 1;
     }
     found
+}
+
+/// A text as a string of PromQL, which knows all escapes that this JSON has.
+pub(super) fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::Ruler;
-use super::board::Evaluated;
+use super::outcome::Evaluated;
 use super::status::{map_of, time_text};
 use crate::config::millis;
 use crate::env::{Alertmanager, PostError};

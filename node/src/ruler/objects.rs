@@ -26,7 +26,7 @@ mod object;
 mod plan;
 mod watching;
 
-pub(crate) use object::is_of_object;
+pub(crate) use super::definition::is_of_object;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// A duty begins after it has been this node's for so long: a new leader needs a few heartbeats to

@@ -12,11 +12,11 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::Ruler;
-use super::board::{Evaluated, has_series};
 use super::deferred::Retries;
 use super::definition::{Definition, Named};
 use super::endings::Ending;
 use super::handed_over::HandedOver;
+use super::outcome::{Evaluated, has_series};
 use super::results::Results;
 use super::schedule::{Due, Patience, Schedule, Step};
 use super::source::{Met, Obstacle, TenantSource};

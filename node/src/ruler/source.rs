@@ -13,9 +13,10 @@ use rules::{Answer, Environment, Missing, Rule, Source};
 use tokio::time::Instant;
 
 use super::Ruler;
-use super::board::Outcome;
 use super::definition::{Definition, FINISHED};
+use super::links::quoted;
 use super::missed::{Missed, Watch};
+use super::outcome::Outcome;
 use super::schedule::Patience;
 use super::waits::Wait;
 use crate::config::millis;
@@ -417,11 +418,6 @@ fn independent(rules: &[Rule], count_max: usize) -> &[Rule] {
         is_free
     });
     &rules[..free.count()]
-}
-
-/// A text as a string of PromQL, which knows all escapes that this JSON has.
-pub(super) fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
 }
 
 fn answer_of(result: QueryResult, budget: &Budget) -> Result<Answer, String> {

@@ -11,8 +11,8 @@ use rules::{Alert, AlertState, Rule};
 use serde::{Deserialize, Serialize};
 
 use super::Ruler;
-use super::board::{Evaluated, Outcome};
 use super::definition::{Definition, Parsed};
+use super::outcome::{Evaluated, Outcome};
 use crate::config::millis;
 use crate::read::TenantScope;
 use crate::tenants::source_tenants::SourceTenants;

@@ -8,12 +8,13 @@ use proto::labels::METRIC_NAME;
 use proto::{Labels, LabelsBuilder};
 use rules::{ALERTS_FOR_STATE, ALERTS_KEPT_SINCE, HELD_MS_MAX, Rule, SavedAlert, Takeover};
 
-use super::board::{Evaluated, Outcome};
-use super::deferred::Deferred;
 use super::definition::{Definition, WAITING};
+use super::links::quoted;
+use super::outcome::Deferred;
+use super::outcome::{Evaluated, Outcome};
 use super::runner::Runner;
 use super::schedule::Patience;
-use super::source::{Obstacle, TenantSource, quoted};
+use super::source::{Obstacle, TenantSource};
 use super::waits::Wait;
 
 /// The last finished time is first looked for in so much time, which needs no bucket; milliseconds.

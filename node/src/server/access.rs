@@ -118,8 +118,8 @@ pub(super) fn nobody() -> Caller {
     Caller { name: String::new(), tenants, permissions: Default::default() }
 }
 
-#[cfg(test)]
 impl Access {
+    /// For tests of handlers without a guard.
     pub(crate) fn of(caller: Caller, restriction: Restriction) -> Access {
         let identity = Arc::new(Identity::anyone());
         let caller = Arc::new(caller);

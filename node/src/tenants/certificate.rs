@@ -19,22 +19,20 @@ pub use crate::config::TenantField;
 const VALIDITY: usize = 3;
 const SUBJECT: usize = 4;
 
-impl TenantField {
-    fn id(self) -> ObjectIdentifier {
-        match self {
-            TenantField::CommonName => rfc4519::CN,
-            TenantField::Organization => rfc4519::O,
-            TenantField::OrganizationalUnit => rfc4519::OU,
-        }
+fn id_of(field: TenantField) -> ObjectIdentifier {
+    match field {
+        TenantField::CommonName => rfc4519::CN,
+        TenantField::Organization => rfc4519::O,
+        TenantField::OrganizationalUnit => rfc4519::OU,
     }
+}
 
-    /// The text of this field. A certificate with several such fields names no tenant.
-    pub fn of(self, certificate: &CertificateDer<'_>) -> Option<String> {
-        let subject: Name = fields(certificate)?.nth(SUBJECT)?.decode_as().ok()?;
-        let found = Vec::from_iter(subject.iter().filter(|attribute| attribute.oid == self.id()));
-        let [only] = found[..] else { return None };
-        String::from_utf8(only.value.value().to_vec()).ok()
-    }
+/// The text of a field. A certificate with several such fields names no tenant.
+pub fn tenant_in(field: TenantField, certificate: &CertificateDer<'_>) -> Option<String> {
+    let subject: Name = fields(certificate)?.nth(SUBJECT)?.decode_as().ok()?;
+    let found = Vec::from_iter(subject.iter().filter(|attribute| attribute.oid == id_of(field)));
+    let [only] = found[..] else { return None };
+    String::from_utf8(only.value.value().to_vec()).ok()
 }
 
 /// When a certificate ends, in seconds since 1970.
@@ -115,10 +113,10 @@ mod tests {
     fn the_subject_names_one_tenant() {
         let end = element(UTC_TIME, &[b"300101000000Z"]);
         let of = certificate(&[(10, "team-a"), (3, "prometheus"), (11, "x"), (11, "y")], &end);
-        assert_eq!(TenantField::Organization.of(&of).as_deref(), Some("team-a"));
-        assert_eq!(TenantField::CommonName.of(&of).as_deref(), Some("prometheus"));
-        assert_eq!(TenantField::OrganizationalUnit.of(&of), None, "two are ambiguous");
-        assert_eq!(TenantField::CommonName.of(&certificate(&[], &end)), None);
+        assert_eq!(tenant_in(TenantField::Organization, &of).as_deref(), Some("team-a"));
+        assert_eq!(tenant_in(TenantField::CommonName, &of).as_deref(), Some("prometheus"));
+        assert_eq!(tenant_in(TenantField::OrganizationalUnit, &of), None, "two are ambiguous");
+        assert_eq!(tenant_in(TenantField::CommonName, &certificate(&[], &end)), None);
     }
 
     #[test]
@@ -157,7 +155,7 @@ mod tests {
         let whole = certificate(&[(3, "a")], &element(UTC_TIME, &[b"300101000000Z"]));
         for length in 0..whole.len() {
             let cut = CertificateDer::from(whole[..length].to_vec());
-            assert_eq!((TenantField::CommonName.of(&cut), ends_at(&cut)), (None, None));
+            assert_eq!((tenant_in(TenantField::CommonName, &cut), ends_at(&cut)), (None, None));
         }
     }
 }

@@ -382,7 +382,8 @@ fn named_by(certificate: &CertificateDer<'_>, list: &UserList) -> Option<Arc<Ide
     {
         return Some(user.clone());
     }
-    let tenant = TenantName::new(&list.tenant_field?.of(certificate)?).ok()?;
+    let tenant =
+        TenantName::new(&super::certificate::tenant_in(list.tenant_field?, certificate)?).ok()?;
     let name = format!("of tenant {tenant}");
     let rule = "--receive.tenant-certificate-field".to_owned();
     let grant = Grant::new(rule, TenantScope::Only([tenant].into()), [Right::Write, Right::Read]);

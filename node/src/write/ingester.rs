@@ -12,6 +12,7 @@ use tokio::time::{Duration, Instant, timeout_at};
 use super::alias::Aliases;
 use super::bodies::Body;
 use super::builder::{Built, RequestBuilder};
+use super::counting::{count_dropped, count_failed_write, count_written};
 use super::membership::ClusterRouting;
 use super::metadata::SentMetadata;
 use super::outcome::{Unavailable, WriteOutcome};
@@ -97,7 +98,7 @@ impl Ingester {
         fill: impl FnOnce(&mut RequestBuilder<'_>) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
         let written = self.write_uncounted(tenant, false, fill).await;
-        written.inspect_err(|error| self.metrics.count_failed_write(tenant, error))
+        written.inspect_err(|error| count_failed_write(&self.metrics, tenant, error))
     }
 
     /// The same, but the caller counts an error. A write that `is_exempt` has the default limits.
@@ -135,7 +136,7 @@ impl Ingester {
         decode: impl FnOnce(&mut RequestBuilder<'_>, &[u8]) -> Result<(), WriteError>,
     ) -> Result<WriteOutcome, WriteError> {
         let written = self.read_and_commit(tenant, length, chunks, decode).await;
-        written.inspect_err(|error| self.metrics.count_failed_write(tenant, error))
+        written.inspect_err(|error| count_failed_write(&self.metrics, tenant, error))
     }
 
     async fn read_and_commit(
@@ -242,8 +243,8 @@ impl Ingester {
         if expects_conflicts {
             written.rejections.forget_conflicts();
         }
-        self.metrics.count_written(tenant, &written);
-        self.metrics.count_dropped(tenant, dropped.samples);
+        count_written(&self.metrics, tenant, &written);
+        count_dropped(&self.metrics, tenant, dropped.samples);
         // A sender of remote write 2.0 takes a response without written samples for a failure.
         written.samples += dropped.samples;
         written.histograms += dropped.histograms;

@@ -15,7 +15,7 @@ use futures::{Stream, StreamExt, stream};
 use proto::TenantName;
 use tokio::time::{Instant, timeout_at};
 
-use super::counting::reason_of;
+use super::counting::{count_failed_write, count_written, reason_of};
 use super::ingester::BODY_DEADLINE;
 use super::outcome::{Rejections, WriteOutcome};
 use super::relabeling::Split;
@@ -66,7 +66,7 @@ impl Ingester {
         };
         let read = timeout_at(Instant::now() + BODY_DEADLINE, self.read(tenant, length, chunks));
         let read = read.await.unwrap_or(Err(WriteError::SlowBody));
-        let (body, _permit) = read.inspect_err(|e| self.metrics.count_failed_write(tenant, e))?;
+        let (body, _permit) = read.inspect_err(|e| count_failed_write(&self.metrics, tenant, e))?;
         let pass = |builder: &mut RequestBuilder<'_>, caller: Option<Arc<Caller>>| {
             let lacks_tenant = writer.lacks_tenant && caller.is_some();
             let others = BTreeMap::new();
@@ -131,8 +131,8 @@ impl Ingester {
         let outcome =
             part.and_then(|(samples, rejections)| rejected(tenant, &error, samples, rejections));
         match &outcome {
-            Some(outcome) => self.metrics.count_written(tenant, outcome),
-            None => self.metrics.count_failed_write(tenant, &error),
+            Some(outcome) => count_written(&self.metrics, tenant, outcome),
+            None => count_failed_write(&self.metrics, tenant, &error),
         }
         outcome.ok_or(error)
     }

@@ -9,7 +9,7 @@ use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{bucket_config, config_argument, warn};
-use crate::cli::command::example;
+use crate::cli::arguments::example;
 use crate::cli::grid::printable;
 use crate::cli::{CliError, print, runtime};
 use crate::config::value::size;

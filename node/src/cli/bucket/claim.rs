@@ -7,8 +7,8 @@ use clap::{Arg, ArgAction, ArgMatches, Command};
 
 use crate::cli::CliError;
 use crate::cli::admin::Question;
+use crate::cli::arguments::{asks_a_node, example};
 use crate::cli::cluster::is_confirmed;
-use crate::cli::command::{asks_a_node, example};
 use crate::cli::grid::printable;
 use crate::cli::restore::{TO_BE_DELETED, section};
 use crate::cli::retention::table;

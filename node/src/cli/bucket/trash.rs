@@ -6,7 +6,7 @@ use storage::bucket::{Trash, TrashReason};
 
 use crate::cli::CliError;
 use crate::cli::admin::Question;
-use crate::cli::command::{asks_a_node, example};
+use crate::cli::arguments::{asks_a_node, example};
 use crate::cli::grid::{Grid, printable};
 use crate::http::responses::bucket::TrashList;
 

@@ -15,12 +15,13 @@ use tokio::runtime::Runtime;
 use crate::backfill::wire::{Counts, Job, Plan, Replaced, hull};
 use crate::backfill::{Backfill, Report, Request, Surroundings, date};
 use crate::cli::admin::Question;
+use crate::cli::arguments::{asks_a_node, example};
 use crate::cli::bucket::{bucket_config, config_argument, open_bucket_to_write};
-use crate::cli::command::{asks_a_node, example};
 use crate::cli::correction::{self, Scope, unchanged};
 use crate::cli::grid::{Grid, printable};
-use crate::cli::import::{Scratch, ask_node, check_bucket};
+use crate::cli::import::{ask_node, check_bucket};
 use crate::cli::progress::Bar;
+use crate::cli::scratch::Scratch;
 use crate::cli::times::{self, seconds, time_ms};
 use crate::cli::{CliError, notation, print};
 

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::cli::CliError;
 use crate::cli::admin::Question;
-use crate::cli::command::{asks_a_node, example};
+use crate::cli::arguments::{asks_a_node, example};
 use crate::cli::grid::{Grid, printable};
 
 #[derive(Deserialize)]

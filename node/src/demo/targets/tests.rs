@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::super::options::{Parsed, parse};
 use super::*;
-use crate::client::tests::decode;
+use crate::cli::sent::decode;
 
 fn targets_of(args: &[&str]) -> Vec<Target> {
     match parse(args.iter().map(|a| (*a).to_owned())) {

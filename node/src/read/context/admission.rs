@@ -140,13 +140,11 @@ impl Admission {
     }
 
     /// Slots that are in use.
-    #[cfg(test)]
     pub fn slots_used(&self) -> u64 {
         self.slots.used()
     }
 
     /// Shared bytes that are in use.
-    #[cfg(test)]
     pub fn shared_bytes_used(&self) -> u64 {
         self.shared.used()
     }

@@ -29,7 +29,6 @@ pub struct RingReplicas {
 
 impl RingReplicas {
     /// A ring that never lost or removed a node.
-    #[cfg(test)]
     pub fn of(name: &str, ack_copies: usize, nodes: BTreeSet<NodeId>) -> RingReplicas {
         RingReplicas {
             name: name.to_owned(),

@@ -12,21 +12,15 @@ use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 
 use crate::config::RuleObjectsConfig;
+use crate::ruler::definition::OBJECT_PREFIX;
 use crate::tenants::rule_limits::check_interval;
 use crate::tenants::stored_group::{describe, pack};
 
-/// How the namespaces of the groups of objects begin. The ruler API cannot change those.
-const PREFIX: &str = "PrometheusRule:";
 /// Alloy turns it into `source_tenants`.
 const SOURCES_ANNOTATION: &str = "monitoring.grafana.com/source_tenants";
 const ONLY_OWN_TENANT: &str = "an object can read only the tenant of its namespace";
 /// An error may quote the object. Events with longer messages are refused.
 const ERROR_BYTES_MAX: usize = 800;
-
-/// Whether the groups of this namespace come from a PrometheusRule object.
-pub(crate) fn is_of_object(namespace: &str) -> bool {
-    namespace.starts_with(PREFIX)
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ObjectId {
@@ -37,7 +31,7 @@ pub(super) struct ObjectId {
 impl ObjectId {
     /// The namespace of its groups in the cluster.
     pub(super) fn group_namespace(&self) -> String {
-        format!("{PREFIX}{self}")
+        format!("{OBJECT_PREFIX}{self}")
     }
 }
 

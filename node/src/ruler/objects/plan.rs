@@ -7,7 +7,8 @@ use cluster::state::GroupKey;
 use cluster::{ClusterState, Command};
 use proto::TenantName;
 
-use super::object::{Object, ObjectId, Objects, Version, is_of_object};
+use super::object::{Object, ObjectId, Objects, Version};
+use crate::ruler::definition::is_of_object;
 use crate::tenants::rule_limits::RuleLimits;
 
 /// Why a version of an object is not in effect.

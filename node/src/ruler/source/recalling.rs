@@ -12,8 +12,8 @@ use crate::read::EndpointReach;
 use crate::read::late::{AROUND_MS, DueTimes};
 use crate::read::sources::TimeRange;
 use crate::read::{QuerierError, QueryOptions};
-use crate::ruler::board::Outcome;
 use crate::ruler::definition::Named;
+use crate::ruler::outcome::Outcome;
 
 /// A longer look back would often need the bucket.
 const RECALLED_MS_MAX: i64 = 3_600_000;

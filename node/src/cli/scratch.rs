@@ -12,13 +12,13 @@ const LOCKED: &str = "locked";
 
 /// A folder that only this user can read, and that is removed with this value. If the process is
 /// killed, the next one removes it.
-pub(in crate::cli) struct Scratch {
+pub(super) struct Scratch {
     path: PathBuf,
     _lock: Option<File>,
 }
 
 impl Scratch {
-    pub(in crate::cli) fn create(parent: &Path, now_ms: i64) -> Result<Scratch, StorageError> {
+    pub(super) fn create(parent: &Path, now_ms: i64) -> Result<Scratch, StorageError> {
         remove_abandoned(parent);
         let path = parent.join(format!("{PREFIX}{}-{now_ms}", std::process::id()));
         DirBuilder::new().mode(0o700).create(&path).map_err(|error| {
@@ -30,7 +30,7 @@ impl Scratch {
         Ok(Scratch { path: if lock.is_some() { locked } else { path }, _lock: lock })
     }
 
-    pub(in crate::cli) fn path(&self) -> &Path {
+    pub(super) fn path(&self) -> &Path {
         &self.path
     }
 }
