@@ -28,7 +28,7 @@ use crate::state::{
 };
 use crate::status::Status;
 use crate::tasks::{
-    asking, discovery, incarnation, leading, placing, probing, reconciling, registration,
+    discovery, incarnation, leader, placer, probes, reconciler, registration, verification,
 };
 use crate::wire::RPC_BYTES_MAX;
 
@@ -101,12 +101,12 @@ impl Cluster {
             failed.send_replace(Some(format!("the node's identity cannot be kept: {error}")));
         };
         tasks.push(tokio::spawn(incarnation));
-        tasks.push(tokio::spawn(asking::run(self.membership.clone())));
+        tasks.push(tokio::spawn(verification::run(self.membership.clone())));
         tasks.push(tokio::spawn(registration::run(self.membership.clone())));
-        tasks.push(tokio::spawn(probing::run(self.membership.clone())));
-        tasks.push(tokio::spawn(leading::run(self.membership.clone())));
-        tasks.push(tokio::spawn(reconciling::run(self.membership.clone())));
-        tasks.push(tokio::spawn(placing::run(self.membership.clone())));
+        tasks.push(tokio::spawn(probes::run(self.membership.clone())));
+        tasks.push(tokio::spawn(leader::run(self.membership.clone())));
+        tasks.push(tokio::spawn(reconciler::run(self.membership.clone())));
+        tasks.push(tokio::spawn(placer::run(self.membership.clone())));
     }
 
     /// The HA pairs among whose servers a node of 0.7 still elects.

@@ -16,7 +16,7 @@
 //! `kv::sled_store` uses sled.
 
 mod arrival;
-mod balancing;
+mod balancer;
 mod bootstrap;
 mod channels;
 mod domains;
@@ -30,6 +30,7 @@ pub mod kv;
 pub mod lease;
 mod links;
 mod load;
+mod log_messages;
 mod membership;
 pub mod options;
 mod pairs;
@@ -46,7 +47,6 @@ mod stray;
 mod tasks;
 mod voters;
 mod wire;
-mod wording;
 
 pub use domains::Domains;
 pub use error::{ClusterError, Result};

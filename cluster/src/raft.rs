@@ -3,18 +3,18 @@
 mod cache;
 mod frames;
 mod log;
+mod log_position;
 mod machine;
 mod mark;
 mod network;
 mod node;
 mod offline;
 mod snapshot;
-mod standing;
 mod types;
 
+pub use log_position::{EntryId, LogOutline, Standing, Term};
 pub use node::{RaftDeps, RaftNode, Written};
 pub use offline::{Stored, cluster_of_snapshot};
-pub use standing::{EntryId, LogOutline, Standing, Term};
 
 #[cfg(test)]
 mod tests;

@@ -11,12 +11,12 @@
 //!
 //! `proposing` is no task: it brings a command to the leader.
 
-pub mod asking;
 pub mod discovery;
 pub mod incarnation;
-pub mod leading;
-pub mod placing;
-pub mod probing;
-pub mod proposing;
-pub mod reconciling;
+pub mod leader;
+pub mod placer;
+pub mod probes;
+pub mod proposals;
+pub mod reconciler;
 pub mod registration;
+pub mod verification;

@@ -28,13 +28,13 @@ use crate::tenants::limits_file::Limits;
 use agreed::deleted_tenants;
 use compactor::Compactor;
 use custody::Custody;
+use disk_merges::DiskMerges;
 use expiry::ExpiryClock;
 use jobs::{Resources, Running, Staging};
-use merging::DiskMerges;
 use messages::Mail;
 use permit::Permit;
+use retention_delay::KeptRetention;
 use shipping::{OpenBucket, Shipping};
-use shortening::KeptRetention;
 
 pub(crate) mod agreed;
 pub(crate) mod audit;
@@ -42,25 +42,25 @@ pub(crate) mod backup;
 pub(crate) mod compactor;
 mod custody;
 pub(crate) mod cutoffs;
-mod deleting;
-pub(crate) mod erasing;
+mod disk_merges;
 mod expired;
 mod expiry;
 pub(crate) mod jobs;
 pub mod listings;
 pub(crate) mod mailbox;
-mod merging;
 pub(crate) mod messages;
 pub(crate) mod permit;
 pub(crate) mod rebuild;
 mod reports;
 mod retention;
+mod retention_delay;
+pub(crate) mod series_erasure;
 pub mod shipping;
-mod shortening;
+mod tenant_removal;
 pub(crate) mod trash;
 mod uploader;
 
-pub(crate) use deleting::ClearedRecord;
+pub(crate) use tenant_removal::ClearedRecord;
 pub use uploader::Uploader;
 
 /// Folder of the local blocks within the data directory.

@@ -12,7 +12,7 @@ use object_store::ObjectStore;
 use tokio::sync::watch;
 
 use crate::error::NodeError;
-use crate::server::serving::HttpListener;
+use crate::server::apps::HttpListener;
 use crate::tenants::hashrings_file::HashringsFile;
 use crate::tenants::limits_file::Limits;
 use crate::tenants::otlp_file::OtlpFile;

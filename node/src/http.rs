@@ -9,7 +9,7 @@ pub(crate) mod profile;
 pub mod query_api;
 pub mod receive;
 pub mod responses;
-pub mod starting;
+pub mod startup;
 pub(crate) mod tenant;
 
-pub use crate::server::{guard, serving};
+pub use crate::server::{apps, guard};

@@ -22,7 +22,7 @@ use crate::damage::JournalDamage;
 use crate::env::{Env, GrpcListener, Incoming, Kubernetes, LoadedFiles, Reloads, run_blocking};
 use crate::error::NodeError;
 use crate::http::guard::Guard;
-use crate::http::serving::{HttpListener, HttpServing};
+use crate::http::apps::{HttpListener, HttpServing};
 use crate::metrics::Metrics;
 use crate::peer::links::Links;
 use crate::peer::service::{PeerParts, PeerService};
@@ -45,7 +45,7 @@ use crate::write::ownership::OwnedQuota;
 mod edges;
 mod head;
 mod options;
-mod reading;
+mod readers;
 
 use edges::{Edges, stop_all};
 use options::{cluster_options, node_settings};
@@ -197,7 +197,7 @@ impl Node {
         }
         self.readiness.close();
         let parts = &self.querier.parts;
-        let saved = reading::save_reads(&parts.metrics, &parts.blocking);
+        let saved = readers::save_reads(&parts.metrics, &parts.blocking);
         // A disk that hangs must not keep the node from stopping.
         let _ = tokio::join!(self.actors.stop(grace), tokio::time::timeout(grace, saved));
         tracing::info!("stopped");

@@ -19,8 +19,8 @@ use crate::error::NodeError;
 
 mod copies;
 mod directory;
+mod in_bucket;
 mod records;
-mod uploading;
 
 pub(crate) use copies::check_start;
 use directory::Linked;
@@ -121,7 +121,7 @@ impl Snapshots {
         if let Some(shipping) = self.blocks.shipping() {
             self.save_in_bucket(shipping, &report.cluster).await?;
             report.damage = self.known_damage();
-            uploading::renew_report(shipping, &report).await.map_err(NodeError::from)?;
+            in_bucket::renew_report(shipping, &report).await.map_err(NodeError::from)?;
             return Ok(report);
         }
         let saved = self.save_on_disk(report).await;

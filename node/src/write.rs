@@ -10,14 +10,14 @@
 pub mod alias;
 mod bodies;
 mod builder;
-mod counting;
 mod ingester;
-pub(crate) mod joining;
+pub(crate) mod joined_batches;
 pub mod lanes;
 pub mod membership;
 mod metadata;
 pub(crate) mod newest;
 pub mod outcome;
+mod outcome_metrics;
 pub(crate) mod ownership;
 pub(crate) mod pair_counts;
 pub(crate) mod recent_deltas;
@@ -30,9 +30,9 @@ pub(crate) mod resources;
 pub mod router;
 pub mod slow;
 pub mod split;
-pub(crate) mod splitting;
 pub(crate) mod tables;
 pub mod tally;
+pub(crate) mod tenant_split;
 mod zstd;
 
 pub use builder::RequestBuilder;

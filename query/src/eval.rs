@@ -27,7 +27,7 @@ mod ranges;
 mod scalars;
 mod selectors;
 mod sets;
-mod sorting;
+mod sort;
 mod stitch;
 mod windows;
 mod wire;

@@ -7,9 +7,9 @@
 //! A caller may also have steps or legs evaluated elsewhere: [`Recipe`] describes such a part,
 //! [`evaluate_part`] computes it, and [`Partial`] and [`Stitch`] put the results together.
 
-mod choosing;
 mod cut;
 mod pace;
+mod shard_label;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicBool;
@@ -28,9 +28,9 @@ pub use crate::plan::Recipe;
 use crate::plan::{Plan, QueryKind, Role, is_too_many_samples};
 use crate::queryable::{Queryable, SelectRequest, SourceError};
 use crate::result::QueryResult;
-use choosing::find_cut;
 use cut::Cut;
 use pace::Pace;
+use shard_label::find_cut;
 
 /// Chunks are about this long, so shorter pieces of time would read the same ones again.
 const PIECE_MS_MIN: i64 = 2 * 3_600_000;

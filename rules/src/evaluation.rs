@@ -8,14 +8,14 @@ use proto::labels::METRIC_NAME;
 use proto::{Labels, LabelsBuilder};
 use query::QueryResult;
 
-use self::raising::Raising;
+use self::new_alerts::Raising;
 pub use self::takeover::Takeover;
 use crate::alerts::{self, Alert, Alerts, SavedAlert};
 use crate::group::{Group, Rule};
 use crate::sample::{Answer, Sample, Value};
 
 mod gap;
-mod raising;
+mod new_alerts;
 mod takeover;
 
 /// Most bytes of labels and annotations of a rule's alerts.

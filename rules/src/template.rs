@@ -5,7 +5,7 @@ mod comparisons;
 mod context;
 mod formats;
 mod functions;
-mod printing;
+mod print_arguments;
 mod rewrite;
 mod syntax;
 mod time;

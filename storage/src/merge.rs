@@ -10,8 +10,8 @@
 mod compare;
 pub mod disk;
 pub(crate) mod downsample;
-mod erasing;
 mod input;
+mod omissions;
 pub mod packing;
 mod series;
 mod staging;
@@ -32,8 +32,8 @@ use crate::block::{
 };
 use crate::bucket::object_path;
 use crate::bucket::upload::{fetch_meta, put, size_of, verify_size};
-pub(crate) use erasing::Erasing;
 use input::{Input, InputFiles, Location};
+pub(crate) use omissions::Erasing;
 use series::{SeriesMerge, Treatment};
 use staging::Staging;
 

@@ -2,7 +2,7 @@
 //! sources of a query answer in this form.
 
 mod builder;
-mod hiding;
+mod deletions;
 mod known;
 mod packer;
 

@@ -19,10 +19,10 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::log::{LogOptions, RaftLog};
+use super::log_position::{EntryId, LogOutline, Standing, term_of};
 use super::machine::Machine;
 use super::network::{AppendResponse, Network, SnapshotMessage};
 use super::snapshot::SnapshotFile;
-use super::standing::{EntryId, LogOutline, Standing, term_of};
 use super::types::{Peer, Rt, Snapshot, TypeConfig, config};
 use crate::error::{ClusterError, Result};
 use crate::kv::KeyValue;

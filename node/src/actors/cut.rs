@@ -10,8 +10,8 @@ use storage::head::HeadOwner;
 use tokio::time::Instant;
 
 use super::Services;
-pub use super::cutting::tick;
-use super::cutting::{cut_due, flush, spill};
+pub use super::cut_steps::tick;
+use super::cut_steps::{cut_due, flush, spill};
 use super::early_cut::EarlyCut;
 use super::purge::Purges;
 use crate::blocks::messages::{HeadRequest, UploadNow};

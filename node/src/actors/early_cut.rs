@@ -7,7 +7,7 @@ use storage::head::{CUT_PERCENT, HeadOwner, MemoryUse};
 use tokio::time::Instant;
 
 use super::Services;
-use super::cutting::{flush, spill};
+use super::cut_steps::{flush, spill};
 use crate::env::run_blocking;
 
 /// Least time between two early cuts. It is also how long the head keeps series without samples.

@@ -9,9 +9,9 @@ use storage::StorageError;
 
 use super::Services;
 use crate::blocks::agreed::leased_ms;
-use crate::blocks::erasing::{BucketSearch, Erasures, Searched};
 use crate::blocks::messages::Purge;
 use crate::blocks::permit::{ActAsOwner, CleanDisk, Permit};
+use crate::blocks::series_erasure::{BucketSearch, Erasures, Searched};
 use crate::env::run_blocking;
 use crate::error::NodeError;
 

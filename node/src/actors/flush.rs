@@ -9,7 +9,7 @@ use storage::head::PartId;
 use ulid::Ulid;
 
 use super::Services;
-use super::healing::Healing;
+use super::damage_repair::Healing;
 use super::periodic::{Passed, Periodic};
 use crate::blocks::messages::UploadNow;
 use crate::blocks::shipping::Shipping;

@@ -6,7 +6,7 @@ use storage::StorageError;
 use storage::head::{Head, HeadOwner, PartId};
 
 use super::Services;
-use super::cutting::{flush, pause};
+use super::cut_steps::{flush, pause};
 use crate::blocks::messages::Purge;
 use crate::blocks::permit::{CleanDisk, Permit};
 use crate::env::run_blocking;

@@ -10,15 +10,15 @@ use super::Services;
 use super::flush::FlushActor;
 use super::membership::{self, MembershipActor};
 use super::placement::PlacementActor;
-use super::recounting::RecountingActor;
 use super::routes::RoutesActor;
+use super::series_count::RecountingActor;
 use super::settings::SettingsActor;
 use super::shortages::ShortagesActor;
 use super::supervisor::{Policy, Supervisor};
 use crate::error::NodeError;
 use crate::peer::links::Links;
 use crate::read::sources::LocalReplica;
-use crate::server::serving::HttpListener;
+use crate::server::apps::HttpListener;
 use crate::write::Ingester;
 use crate::write::ownership::OwnedQuota;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Services;
-use super::cutting::tick;
+use super::cut_steps::tick;
 use super::periodic::{Passed, Periodic};
 use crate::blocks::agreed::leased_ms;
 use crate::blocks::shipping::kept_min;

@@ -6,9 +6,9 @@ use std::time::Duration;
 use cluster::Shortages;
 
 use super::Services;
-use super::healing::has_lasting_damage;
+use super::damage_repair::has_lasting_damage;
 use super::periodic::{Passed, Periodic};
-use crate::server::serving::HttpListener;
+use crate::server::apps::HttpListener;
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 

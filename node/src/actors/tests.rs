@@ -10,11 +10,11 @@ use proto::{MatchOp, TenantName};
 use storage::bucket::Marker;
 
 use super::replication::Replication;
-use super::{Services, compaction, cutting, upload};
+use super::{Services, compaction, cut_steps, upload};
 use crate::blocks::agreed::{done, try_again};
-use crate::blocks::erasing::Erasures;
 use crate::blocks::messages::{HeadRequest, Mail, Purge, UploadNow};
 use crate::blocks::permit::{ClearBucket, Upload};
+use crate::blocks::series_erasure::Erasures;
 use rig::{Rig, START_MS};
 
 mod rig;

@@ -27,12 +27,12 @@ use crate::env::Env;
 use crate::tenants::limits_file::Limits;
 
 mod cutoffs;
-mod expiring;
-mod hiding;
+mod expired_on_disk;
+mod expiry_reports;
 mod rounds;
 
-use expiring::LastRound;
-use hiding::Hiding;
+use expired_on_disk::Hiding;
+use expiry_reports::LastRound;
 pub(crate) use rounds::Rounds;
 
 /// File with the time by which blocks in the bucket expire.

@@ -21,7 +21,7 @@ use super::backup::{Backups, Next};
 use super::mailbox::{ListSince, Mailbox};
 use crate::env::Env;
 
-mod comparing;
+mod comparison;
 mod due;
 mod lost;
 pub(super) mod markers;

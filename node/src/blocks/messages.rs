@@ -7,9 +7,9 @@ use proto::TenantName;
 use storage::StorageError;
 use storage::head::PartId;
 
-use super::erasing::Erasures;
 use super::mailbox::{Mailbox, Reply};
 use super::rebuild::Rebuilt;
+use super::series_erasure::Erasures;
 use crate::error::NodeError;
 
 /// For compaction's cut worker.

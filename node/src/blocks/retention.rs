@@ -13,7 +13,7 @@ use ulid::Ulid;
 use super::Blocks;
 use super::listings::History;
 use super::permit::{CleanDisk, ConfirmExpiry, Expire, Permit};
-use super::shortening::Shortened;
+use super::retention_delay::Shortened;
 use crate::metrics::Metrics;
 
 impl Blocks {

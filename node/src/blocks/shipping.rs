@@ -24,10 +24,10 @@ use crate::env::{Env, Threads, run_blocking};
 use crate::metrics::{Metrics, ResultLabels};
 use crate::read::stored::ListStanding;
 
-mod opening;
+mod connection;
 
-pub(crate) use opening::open_bucket_from;
-pub use opening::{OpenBucket, open_bucket};
+pub(crate) use connection::open_bucket_from;
+pub use connection::{OpenBucket, open_bucket};
 
 /// Blocks that are uploaded at the same time. Each needs the memory of one part of a file.
 const UPLOADS_MAX: usize = 4;

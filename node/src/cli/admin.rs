@@ -17,7 +17,7 @@ use super::remote::{client_for, naming, url_of};
 use super::sessions;
 use crate::client::{cause_of, causes, post_form};
 use crate::config::LOGIN_VARIABLE;
-use crate::http::starting::NOT_READY;
+use crate::http::startup::NOT_READY;
 
 /// Longest wait for an answer.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);

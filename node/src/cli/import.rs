@@ -1,9 +1,9 @@
 //! `granary import`.
 
 mod dependents;
+mod filters;
 mod input;
 mod report;
-mod sieving;
 mod sources;
 mod victoria;
 
@@ -155,7 +155,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let mut sources = Vec::new();
     for (tenant, source) in sources::of(arguments, &runtime, now_ms())? {
         let mut rules = ask_node(arguments, &tenant)?;
-        rules.iter_mut().for_each(|rules| sieving::find_earlier(arguments, &tenant, rules));
+        rules.iter_mut().for_each(|rules| filters::find_earlier(arguments, &tenant, rules));
         sources.push((rules, tenant, source));
     }
     let (rules, tenant, _) = &sources[0];
@@ -170,7 +170,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
         if sources.iter().any(|(_, other, _)| other != tenant) {
             return Err(CliError::Usage("--replace takes one tenant: see --source-tenant".into()));
         }
-        replaced = Some(sieving::replacing(arguments, tenant, rules, now_ms())?);
+        replaced = Some(filters::replacing(arguments, tenant, rules, now_ms())?);
     }
     let scope = replaced.as_ref().map(|(scope, _)| scope);
     let begun = scope.filter(|_| !is_dry).map(Scope::begin).transpose()?;
@@ -201,12 +201,12 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
             importer.switch_to(tenant).await?;
             importer.set_sieve(match &replaced {
                 Some((_, sieve)) => sieve.clone(),
-                None => sieving::plain(arguments, &bucket, tenant, rules.as_ref()).await?,
+                None => filters::plain(arguments, &bucket, tenant, rules.as_ref()).await?,
             });
             import(&mut importer, source, arguments, now_ms()).await?;
             has_samples |= importer.sifted().times_ms.is_some();
             let warn = &mut |text| report.borrow_mut().tell(Progress::Warning(text));
-            hidden = hidden.clone().and(sieving::review(importer.sifted(), warn));
+            hidden = hidden.clone().and(filters::review(importer.sifted(), warn));
         }
         Ok::<(), StorageError>(())
     });

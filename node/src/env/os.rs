@@ -37,7 +37,7 @@ use super::{
 };
 use crate::config::value::canonical_address;
 use crate::error::NodeError;
-use crate::server::serving::{HttpListener, TcpHttp};
+use crate::server::apps::{HttpListener, TcpHttp};
 use crate::server::socket;
 use crate::tenants::limits_file::Limits;
 use crate::threads::spread;

@@ -12,12 +12,12 @@ use tokio::time::Instant;
 use super::guard::{caller_of, writes_own_tenants};
 use super::tenant::{FORWARDED_FOR, header_text};
 use crate::metrics::Reason;
-use crate::server::counting::DURABLE;
 use crate::server::endpoints::unrouted;
+use crate::server::request_metrics::DURABLE;
 use crate::server::tenancy::Named;
 use crate::tenants::users::Tenants;
 use crate::write::outcome::{Unavailable, WriteOutcome, rejection_text};
-use crate::write::splitting::Writer;
+use crate::write::tenant_split::Writer;
 use crate::write::{Ingester, WriteError};
 
 /// Seconds that a client should wait before it sends a refused request again.

@@ -1,18 +1,18 @@
 //! Admits readers, and evaluates PromQL: whole, in pieces, or on several nodes.
 
-mod caching;
+mod blocked_queries;
 pub(crate) mod distributed;
 pub(crate) mod late;
 pub(crate) mod past;
 mod querier;
 pub mod queryable;
+mod result_cache;
 pub(crate) mod rule_queries;
-mod running;
-mod screening;
+mod running_query;
 mod turns;
 mod workspace;
 
-pub(crate) use caching::ResultCache;
 pub use querier::{Querier, QueryOptions, QueryParts};
-pub use running::{QuerierError, RunningQuery};
+pub(crate) use result_cache::ResultCache;
+pub use running_query::{QuerierError, RunningQuery};
 pub(crate) use turns::read_in_turn;

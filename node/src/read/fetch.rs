@@ -1,12 +1,12 @@
 //! The stages that fetch series and labels. Each wraps an inner stage: it may change the selection
 //! on the way in, and the result on the way out. `select.rs` puts them in order.
 
-pub(crate) mod counting;
 pub(crate) mod deletions;
 pub(crate) mod endpoints;
 pub(crate) mod labels;
 pub(crate) mod pairs;
 pub(crate) mod replicas;
+pub(crate) mod returned_metrics;
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
 //! Groups the series of all sources by their labels in the result, without decoding the samples.
 
+mod merged_samples;
 pub(super) mod pairs;
-mod placing;
-mod reading;
+mod result_labels;
 mod shards;
 mod splits;
 
@@ -16,7 +16,7 @@ use query::{Interner, PairId, Workers};
 use storage::packed::PackedGroup;
 use storage::{ChunkView, PackedSeries};
 
-use self::placing::{ITEM_SERIES, PlacedLabels, Placing, export, hash_of};
+use self::result_labels::{ITEM_SERIES, PlacedLabels, Placing, export, hash_of};
 use crate::read::context::LabelRules;
 use crate::read::context::{QuerySlot, ReadError, TimeRange};
 use crate::read::decode::downsampled::Downsampled;

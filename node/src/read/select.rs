@@ -26,12 +26,12 @@ use super::context::{
 };
 use super::decode::ha_pairs::{HISTORY_MS, MARGIN_MS};
 use super::fetch::Stage;
-use super::fetch::counting::CountReads;
 use super::fetch::deletions::WithoutDeleted;
 use super::fetch::endpoints::WithEndpoints;
 use super::fetch::labels::ShownLabels;
 use super::fetch::pairs::HaPairs;
 use super::fetch::replicas::FromReplicas;
+use super::fetch::returned_metrics::CountReads;
 use super::merge::{MergedSeries, merge};
 use super::sources::endpoints::Reachable;
 
@@ -39,8 +39,8 @@ use super::sources::endpoints::Reachable;
 pub(crate) use super::fetch::labels::stored_selections;
 pub(crate) use super::fetch::replicas::changes::{Survey, Tokens, survey};
 pub(crate) use super::fetch::replicas::heads::read_heads;
-pub(crate) use super::fetch::replicas::locating::{Located, Locations, locate};
 pub(crate) use super::fetch::replicas::metadata::read_metadata;
+pub(crate) use super::fetch::replicas::shard_search::{Located, Locations, locate};
 
 /// One reader's access to the data.
 #[derive(Clone)]

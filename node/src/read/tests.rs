@@ -20,7 +20,7 @@ use super::context::{
 use super::fakes::Fanout;
 use super::fakes::{self, FakeReplica};
 use super::fetch::replicas::FromReplicas;
-use super::fetch::replicas::asking::DOWN_NODE_DEADLINE;
+use super::fetch::replicas::rounds::DOWN_NODE_DEADLINE;
 use super::fetch::{SeriesResult, Stage};
 use super::select::SampleUse;
 use super::server;

@@ -36,7 +36,7 @@ mod cutoffs;
 mod gaps;
 mod order;
 mod part;
-mod replacing;
+mod replaced_hours;
 mod senders;
 
 /// Parts that a node evaluates at once. Their results outlive the slots of their queries.
@@ -175,7 +175,7 @@ impl Ruler {
             if choice.replaces {
                 let affected = order::affected(&groups, &choice, &engine, lookback_ms);
                 let end_ms = Some(end_ms).filter(|end_ms| *end_ms < i64::MAX);
-                let hours = replacing::hours(&affected, times.start_ms, end_ms, now_ms);
+                let hours = replaced_hours::hours(&affected, times.start_ms, end_ms, now_ms);
                 let (hours, later) = hours.map_err(Refusal::Conflict)?;
                 times = TimeRange { start_ms: hours.start_ms, end_ms: hours.end_ms - 1 };
                 choice.metrics.clone_from(&hours.metrics);

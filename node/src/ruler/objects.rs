@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::events::Told;
 use self::object::Objects;
 use self::plan::{Plan, Refusals};
-use self::watching::Watched;
+use self::watcher::Watched;
 use super::Ruler;
 use crate::env::{Kubernetes, LoadedFiles};
 use crate::read::TenantScope;
@@ -24,7 +24,7 @@ use crate::read::TenantScope;
 mod events;
 mod object;
 mod plan;
-mod watching;
+mod watcher;
 
 pub(crate) use super::definition::is_of_object;
 
@@ -133,7 +133,7 @@ impl Ruler {
     async fn follow_objects(&self, api: &dyn Kubernetes) {
         tracing::info!("this node follows the PrometheusRule objects");
         tokio::join!(
-            watching::follow(api, &self.objects_config, &self.objects.watched),
+            watcher::follow(api, &self.objects_config, &self.objects.watched),
             self.keep_applying(),
             self.keep_telling(api),
         );

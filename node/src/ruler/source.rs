@@ -32,8 +32,8 @@ use crate::tenants::label_policy::LabelPolicy;
 use crate::tenants::query_limits::TenantSlots;
 use crate::tenants::source_tenants::SourceTenants;
 
-mod recalling;
-mod waiting;
+mod rule_query;
+mod stopped_series;
 
 /// Most rules whose queries are asked together.
 pub(super) const BATCH_RULES_MAX: usize = 32;

@@ -17,9 +17,9 @@ use crate::http::overview::OverviewEdge;
 use crate::http::profile::ProfilerDirectory;
 use crate::http::query_api::rules::RulesApi;
 use crate::http::query_api::{QueryApi, deletion, rules_config};
-use crate::http::serving::{HttpApp, HttpServing};
+use crate::http::apps::{HttpApp, HttpServing};
 use crate::http::tenant::Tenancy;
-use crate::http::{admin, assets, login, otlp, overview, profile, query_api, receive, starting};
+use crate::http::{admin, assets, login, otlp, overview, profile, query_api, receive, startup};
 use crate::metrics::ShownLimits;
 use crate::peer::replicas::ClusterReplicas;
 use crate::peer::reports::Reporter;
@@ -34,7 +34,7 @@ use crate::tenants::fair_budget::FairBudget;
 use crate::tenants::limits::TenantLimits;
 use crate::tenants::quota::Quota;
 use crate::write::alias::Aliases;
-use crate::write::joining::Joining;
+use crate::write::joined_batches::Joining;
 use crate::write::lanes::Lanes;
 use crate::write::membership::ClusterRouting;
 use crate::write::router::{Router, RouterOptions};
@@ -75,7 +75,7 @@ impl Start {
         &self,
         progress: &ReplayProgress,
     ) -> Result<Vec<Box<dyn HttpServing>>, NodeError> {
-        let app = starting::app(self.guard.clone(), progress.clone()).counted(self.metrics.clone());
+        let app = startup::app(self.guard.clone(), progress.clone()).counted(self.metrics.clone());
         let app = app.like_mimir(self.header_for_mimir());
         let http = app.clone().shared_with(self.origins()?).below(self.prefixes());
         let http = self.listeners.http.serve(http)?;

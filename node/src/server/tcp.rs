@@ -16,8 +16,8 @@ use futures::future::LocalBoxFuture;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use super::apps::{HEAD_TIMEOUT, HttpApp, HttpListener, HttpServing, Opened};
 use super::guard::ClientCertificate;
-use super::serving::{HEAD_TIMEOUT, HttpApp, HttpListener, HttpServing, Opened};
 use super::urls::LenientStream;
 use crate::config::value::canonical_address;
 use crate::error::NodeError;

@@ -1,7 +1,7 @@
 //! Drives one write request: sends it to the owners, asks fallbacks, and gives the one outcome.
 //!
 //! Three retries are nested here, the innermost first:
-//! 1. **A replica lacks labels** (`sending::introduce`). Samples go without labels, as replicas
+//! 1. **A replica lacks labels** (`node_request::introduce`). Samples go without labels, as replicas
 //!    know nearly all series. The replica gets the series that it does not know again, with labels.
 //! 2. **The tenant's nodes changed** ([`Router::route`]). Copies on replicas that take no writes
 //!    any more do not count, so the whole request is routed anew. A request that finds too few
@@ -34,8 +34,8 @@ use super::slow::SlowNodes;
 use super::split::RingView;
 use crate::tenants::fair_budget::Held;
 
+mod node_request;
 mod progress;
-mod sending;
 mod stage;
 
 use progress::Progress;

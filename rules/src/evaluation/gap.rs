@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use proto::Labels;
 
 use super::TemplateFailures;
-use super::raising::Raising;
+use super::new_alerts::Raising;
 use crate::alerts::{ALERT_NAME, Alert, Alerts};
 use crate::group::{Group, Rule};
 

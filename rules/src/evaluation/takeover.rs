@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use proto::Labels;
 
-use super::raising::Raising;
+use super::new_alerts::Raising;
 use super::{Environment, RuleState, Source, TemplateFailures, check_count};
 use crate::alerts::{Alert, Alerts, SavedAlert};
 use crate::group::{Group, Rule};

@@ -7,7 +7,7 @@ use gotmpl::{TemplateError, Value};
 use proto::matcher::Replacement;
 
 use super::context::{self, STEP_BYTES, charge};
-use super::printing::{self, shown};
+use super::print_arguments::{self, shown};
 use super::time::{self, Kind, Typed};
 use super::{TEXT_BYTES_MAX, comparisons, formats, too_long};
 
@@ -160,7 +160,7 @@ fn call_builtin(name: &str, growth: usize, args: &[Value]) -> Outcome {
         return Err(too_long());
     }
     charge(bytes * growth / (4 * STEP_BYTES))?;
-    let args = printing::arguments(name, args);
+    let args = print_arguments::arguments(name, args);
     let call = CALLS.get(&(name, args.len()));
     let call = call.ok_or_else(|| format!("it takes at most {PRINTED_MAX} arguments"))?;
     call.execute_to_string(&Value::List(args.into())).map(string).map_err(|e| e.to_string())

@@ -13,7 +13,7 @@ use actix_web::http::header::HeaderMap;
 use futures::TryFutureExt;
 use futures::future::LocalBoxFuture;
 use node::NodeError;
-use node::http::serving::{HEAD_TIMEOUT, HttpApp, HttpListener, HttpServing};
+use node::http::apps::{HEAD_TIMEOUT, HttpApp, HttpListener, HttpServing};
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use turmoil::net::TcpListener;

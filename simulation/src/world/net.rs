@@ -10,7 +10,7 @@ use cluster::{Channel, ClusterError, Dial};
 use futures::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
 use node::env::{Connection, GrpcListener, Kubernetes, Listen};
-use node::http::serving::HttpListener;
+use node::http::apps::HttpListener;
 use tonic::codegen::http::Uri;
 use tonic::transport::Endpoint;
 use turmoil::net::{TcpListener, TcpStream};

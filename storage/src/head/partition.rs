@@ -11,12 +11,12 @@ use proto::{Labels, SampleBatch, SeriesId, TenantName};
 
 use super::append::Scratch;
 use super::chunks::Closed;
-use super::counting::SlotSet;
 use super::histograms::Histograms;
 use super::index::Index;
 use super::lines::{Cold, FLAG_AMBIGUOUS, FLAG_LIVE, FLAG_NEW, Hot, Lines};
 use super::memory::Memory;
 use super::parts::{NO_PART, PartIndex, Parts};
+use super::series_walk::SlotSet;
 use super::slab::{NONE, Slab};
 use super::symbols::{NameId, PairId, Symbols};
 use super::table::{Table, spread};

@@ -10,7 +10,7 @@ use proto::tombstones::Tombstone;
 use ulid::Ulid;
 
 use super::MergeError;
-use super::erasing::InputErasure;
+use super::omissions::InputErasure;
 use crate::StorageError;
 use crate::block::ahead::ReadAhead;
 use crate::block::format::{CHUNKS_DIR, INDEX_FILE, segment_path};

@@ -24,7 +24,7 @@ use crate::config::{Config, millis};
 use crate::damage::{JournalDamage, Kept};
 use crate::env::{Clients, Env, GrpcListener, Listen, Threads};
 use crate::readiness::Readiness;
-use crate::server::serving::HttpListener;
+use crate::server::apps::HttpListener;
 use crate::write::lanes::Lanes;
 
 /// The start of a window, so that no part is due by its age.
@@ -148,7 +148,7 @@ impl Rig {
 
     /// Does the work of the compaction actor, and tells nobody.
     pub(super) async fn cut(&self) {
-        cutting::flush(&self.services, &self.head, self.parts()).await.unwrap();
+        cut_steps::flush(&self.services, &self.head, self.parts()).await.unwrap();
     }
 
     pub(super) fn head_after_power_cut(&self) -> Head {

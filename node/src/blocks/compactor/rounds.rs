@@ -14,7 +14,7 @@ use storage::merge::Workplace;
 use tokio::time::{Duration, Instant};
 use ulid::Ulid;
 
-use super::expiring::ExpiryReport;
+use super::expiry_reports::ExpiryReport;
 use super::{Compactor, Plan};
 use crate::blocks::agreed::leased_ms;
 use crate::blocks::expired::ExpiredSeries;

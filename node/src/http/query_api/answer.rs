@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use super::reply::{ApiError, Body, Head, SUCCESS, end_success, json_body, success};
 use crate::read::{QuerySlot, ReadError};
-use crate::server::counting::LastPiece;
+use crate::server::request_metrics::LastPiece;
 
 /// A larger answer is sent in pieces.
 const WHOLE_BYTES_MAX: usize = 1 << 20;

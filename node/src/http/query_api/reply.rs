@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::params::invalid;
 use crate::read::{Notice, QuerierError, QuerySlot, ReadError};
-use crate::server::counting::IncompleteAnswer;
+use crate::server::request_metrics::IncompleteAnswer;
 
 /// The warning of an answer that was truncated to its limit.
 pub const TRUNCATED: &str = "results truncated due to limit";

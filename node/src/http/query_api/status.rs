@@ -35,7 +35,7 @@ pub async fn no_scrape_pools() -> HttpResponse {
     data(&json!({"scrapePools": []}))
 }
 
-/// The replay is done: until then `http/starting.rs` answers.
+/// The replay is done: until then `http/startup.rs` answers.
 pub async fn replayed() -> HttpResponse {
     data(&json!({"min": 0, "max": 0, "current": 0, "state": "done"}))
 }

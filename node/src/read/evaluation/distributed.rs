@@ -6,7 +6,7 @@
 
 mod assignment;
 mod coordinator;
-mod delegating;
+mod delegation;
 mod evaluator;
 mod history;
 mod task;

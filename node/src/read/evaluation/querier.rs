@@ -12,7 +12,7 @@ use query::pieces::Splitting;
 use tokio::time::{Instant, timeout_at};
 
 use super::distributed::PartSender;
-use super::running::unless_canceled;
+use super::running_query::unless_canceled;
 use super::workspace::PieceSettings;
 use super::{QuerierError, ResultCache, RunningQuery};
 use crate::config::QueryConfig;

@@ -15,9 +15,9 @@ use query::pieces::Workspace;
 use query::{Engine, InstantQuery, Plan, QueryError, QueryResult, QueryTimes};
 use tokio::time::Instant;
 
+use super::blocked_queries::count_reads;
 use super::late::{DueTimes, Evidence, Punctuality, RuleRead};
-use super::running::prepare_error;
-use super::screening::count_reads;
+use super::running_query::prepare_error;
 use super::workspace::{PieceSettings, PieceTotals, QuerySpace};
 use super::{QuerierError, RunningQuery, distributed};
 use crate::metrics::Metrics;

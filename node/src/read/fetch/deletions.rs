@@ -19,9 +19,9 @@ use super::{SeriesResult, Stage, StringsResult};
 use crate::read::context::{Fetched, Notice, ReadContext, ReadError, TimeRange};
 
 mod cutoffs;
-mod dividing;
+mod selections;
 
-use dividing::divide;
+use selections::divide;
 
 /// Tombstones of one tenant, each with the deleted ranges of the series that it has changed.
 type HiddenRanges = Vec<(Hiding, BTreeSet<(i64, i64)>)>;

@@ -5,13 +5,13 @@
 //! and decides whether their responses together are complete.
 
 mod accepted_damage;
-pub(crate) mod asking;
 pub(crate) mod changes;
 pub mod completeness;
 mod coverage;
 pub(crate) mod heads;
-pub(crate) mod locating;
 pub(crate) mod metadata;
+pub(crate) mod rounds;
+pub(crate) mod shard_search;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -33,7 +33,7 @@ use crate::read::context::{
     TimeRange,
 };
 use crate::read::sources::server::names_or_values;
-use asking::{BucketQuestion, ReplicaSet};
+use rounds::{BucketQuestion, ReplicaSet};
 
 pub(crate) struct FromReplicas {
     /// Samples outside of it only help to choose a server of a pair. A result is complete without

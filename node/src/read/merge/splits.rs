@@ -8,7 +8,7 @@ use storage::PackedSeries;
 use storage::packed::PackedGroup;
 
 use super::Merger;
-use super::placing::hash_of;
+use super::result_labels::hash_of;
 use crate::read::context::{LabelRules, Notice};
 
 impl Merger {

@@ -6,19 +6,19 @@
 //! [`reading`] calls them, and [`unpacking`] checks their responses. [`lacking`] finds the
 //! entries that only other nodes have.
 
+mod agreement;
 mod announced;
 mod calls;
 mod discovery;
 pub(crate) mod file;
-mod lacking;
-mod matching;
-mod reading;
+mod matchers;
+mod reads;
 mod requests;
+mod responses;
 mod servers;
 mod store;
 #[cfg(test)]
 mod tests;
-mod unpacking;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -36,8 +36,8 @@ use crate::config::Config;
 use crate::env::{Env, Listen, run_blocking};
 use discovery::FoundStores;
 use file::{EndpointEntry, EndpointsFile};
-pub(crate) use matching::{VIA_LABEL, split_via};
-pub(crate) use reading::Reachable;
+pub(crate) use matchers::{VIA_LABEL, split_via};
+pub(crate) use reads::Reachable;
 pub use store::EndpointStatus;
 use store::Remembered;
 pub(crate) use store::{CLUSTER_KEY, Store, TENANT_LABEL_KEY};

@@ -10,8 +10,8 @@ use proto::{NodeId, SeriesId};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
+use super::node_request::{Contents, send};
 use super::progress::SeriesState;
-use super::sending::{Contents, send};
 use super::{Attempt, Router, View};
 use crate::config::value::size_text;
 use crate::write::outcome::Unavailable;

@@ -1,7 +1,7 @@
 //! Odd requests that Prometheus answers, and the mark on answers that may be incomplete.
 
 use super::*;
-use crate::server::counting::IncompleteAnswer;
+use crate::server::request_metrics::IncompleteAnswer;
 
 #[actix_web::test]
 async fn a_form_may_be_multipart_or_name_the_identity_encoding() {

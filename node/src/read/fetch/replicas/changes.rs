@@ -12,7 +12,7 @@ use proto::NodeId;
 use storage::Selection;
 use tokio::time::timeout;
 
-use super::asking::{BucketQuestion, HEDGE_AFTER_MIN, ReplicaSet};
+use super::rounds::{BucketQuestion, HEDGE_AFTER_MIN, ReplicaSet};
 use crate::read::context::{
     ChangeToken, Completeness, Fetched, ReadContext, ReadError, RingReplicas, TenantView, TimeRange,
 };

@@ -8,7 +8,7 @@ use prost::Message;
 use proto::rpc::{HeadPage, HeadPosition};
 use proto::{Matcher, NodeId};
 
-use super::asking::ReplicaSet;
+use super::rounds::ReplicaSet;
 use crate::read::context::{
     Completeness, LocalReplica, PageSink, QuerySlot, ReadContext, ReadError, TimeRange,
     invalid_page,

@@ -10,7 +10,7 @@ use cluster::state::Rules;
 use parking_lot::Mutex;
 use proto::{Matcher, MetadataEntry, NodeId};
 
-use super::asking::ReplicaSet;
+use super::rounds::ReplicaSet;
 use crate::read::context::{
     Completeness, Fetched, LocalReplica, MetadataPage, MetadataSelection, Notice, QuerySlot,
     ReadContext, ReadError, TimeRange, held_bytes,

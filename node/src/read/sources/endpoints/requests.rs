@@ -7,8 +7,8 @@ use proto::thanos::{self as pb, Aggr, PartialResponseStrategy};
 use storage::Selection;
 
 use super::announced::Announced;
-use super::matching::VIA_LABEL;
-use super::unpacking::{COARSE_MS, FINE_MS, MessageKind};
+use super::matchers::VIA_LABEL;
+use super::responses::{COARSE_MS, FINE_MS, MessageKind};
 use crate::read::context::label_rules::present;
 use crate::read::context::scope::op_number;
 

@@ -20,7 +20,7 @@ use super::Surroundings;
 use super::announced::Announced;
 use super::calls::{RawCall, StoreInfoReply, describe};
 use super::file::{EndpointEntry, Owner, Spec};
-use super::matching::KnownStore;
+use super::matchers::KnownStore;
 use super::servers::{SeenServers, is_same_server};
 use crate::config::endpoints::host_of;
 use crate::env::StoreAddress;

@@ -17,7 +17,7 @@ use proto::Matcher;
 use super::guard::Guard;
 use super::prefix::{self, Prefixes};
 pub(crate) use super::tcp::TcpHttp;
-use super::{cors, counting, long_urls, mimir};
+use super::{cors, long_urls, mimir, request_metrics};
 use crate::error::NodeError;
 use crate::metrics::Metrics;
 use crate::readiness::Readiness;
@@ -69,7 +69,7 @@ impl HttpApp {
 
     /// Counts requests in these metrics.
     pub(crate) fn counted(self, metrics: Arc<Metrics>) -> HttpApp {
-        counting::start_at_zero(&metrics);
+        request_metrics::start_at_zero(&metrics);
         HttpApp { metrics, ..self }
     }
 
@@ -139,7 +139,7 @@ impl HttpApp {
             .wrap(from_fn(move |request, next| guard.clone().admit(request, next)))
             .wrap(from_fn(move |request, next| cors::share(origins.clone(), request, next)))
             .wrap(from_fn(move |request, next| {
-                counting::count(metrics.clone(), tenant_header.clone(), request, next)
+                request_metrics::count(metrics.clone(), tenant_header.clone(), request, next)
             }))
             .wrap(from_fn(move |request, next| mimir::translate(mimir.clone(), request, next)))
             .wrap(from_fn(move |request, next| prefix::strip(prefixes.clone(), request, next)))

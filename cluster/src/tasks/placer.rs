@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::balancing::{Balancer, Round};
+use crate::balancer::{Balancer, Round};
 use crate::membership::Membership;
 use crate::raft::Written;
 use crate::state::{Assignment, Change, ClusterState, Target};

@@ -15,9 +15,9 @@ use futures::{Stream, StreamExt, stream};
 use proto::TenantName;
 use tokio::time::{Instant, timeout_at};
 
-use super::counting::{count_failed_write, count_written, reason_of};
 use super::ingester::BODY_DEADLINE;
 use super::outcome::{Rejections, WriteOutcome};
+use super::outcome_metrics::{count_failed_write, count_written, reason_of};
 use super::relabeling::Split;
 use super::{Ingester, RequestBuilder, WriteError};
 use crate::metrics::Reason;

@@ -156,7 +156,7 @@ impl RunningQuery<'_> {
         }
     }
 
-    /// Records what `fetch/counting.rs` has collected, on this node and on others.
+    /// Records what `fetch/returned_metrics.rs` has collected, on this node and on others.
     pub(super) fn count_returned(&self) {
         for (tenant, name) in self.slot().take_returned() {
             let own = tenant.map(|tenant| TenantScope::Only([tenant].into()));

@@ -9,7 +9,7 @@ use query::{Engine, EngineOptions, QueryError, QueryResult, QueryTimes, SourceEr
 use tokio::time::{Instant, timeout_at};
 
 use super::workspace::{PieceSettings, QuerySpace};
-use super::{QueryParts, ResultCache, caching, distributed};
+use super::{QueryParts, ResultCache, distributed, result_cache};
 use crate::metrics::Reason;
 use crate::read::context::notices::Notices;
 use crate::read::context::{
@@ -168,7 +168,8 @@ impl RunningQuery<'_> {
             return self.read(distributed::run(plan, &space, finish)).await;
         };
         let now_ms = self.parts.clock.now_ms();
-        let cached = caching::run(cache, plan, self.engine.lookback_ms, now_ms, &space, finish);
+        let cached =
+            result_cache::run(cache, plan, self.engine.lookback_ms, now_ms, &space, finish);
         self.read(Box::pin(cached)).await
     }
 

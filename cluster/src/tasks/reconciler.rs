@@ -11,12 +11,12 @@ use tokio::time::Instant;
 use crate::error::Result;
 use crate::evaluators::Outages;
 use crate::lease::heartbeats::Progress;
+use crate::log_messages;
 use crate::membership::Membership;
 use crate::raft::Written;
 use crate::state::{Answer, Change, ClusterState, Command, Member, MemberState, Role, Secret};
 use crate::steps::Known;
 use crate::voters::{self, Candidate, Fitness, Silence};
-use crate::wording;
 
 /// Time in which each node should list the bucket.
 const LISTING_MAX: Duration = Duration::from_secs(60);
@@ -148,21 +148,21 @@ impl View<'_> {
         }
         let wanted = voters::choose(&self.candidates());
         if let Some(command) = self.next_step(membership, &wanted) {
-            tracing::info!("{}", wording::step(&self.state, &command));
+            tracing::info!("{}", log_messages::step(&self.state, &command));
             if let Written::Applied { answer: Answer::Done, .. } = raft.write(command).await {
                 return Ok(());
             }
         }
         if !raft.voters().are(&wanted) && self.is_quorum_live(&wanted) {
             raft.set_voters(&wanted).await?;
-            tracing::info!("the voters are now {}", wording::nodes(&self.state, &wanted));
+            tracing::info!("the voters are now {}", log_messages::nodes(&self.state, &wanted));
             return Ok(());
         }
         let gone: BTreeSet<_> =
             self.follow.difference(&wanted).copied().filter(|id| self.is_gone(*id)).collect();
         if !gone.is_empty() {
             raft.remove_learners(&gone).await?;
-            let nodes = wording::nodes(&self.state, &gone);
+            let nodes = log_messages::nodes(&self.state, &gone);
             tracing::info!("the Raft log is no longer sent to {nodes}");
         }
         Ok(())

@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tonic::{Code, Status};
 
 use super::accepted_damage::AcceptedDamage;
-use super::asking::{HEDGE_AFTER_MIN, ReplicaSet, next_before};
 use super::completeness::{BucketRead, ReplicaRead, judge_in, needed_until_ms};
+use super::rounds::{HEDGE_AFTER_MIN, ReplicaSet, next_before};
 use crate::read::context::shards::Empty;
 use crate::read::context::{ReadContext, TenantView, TimeRange};
 use crate::read::sources::search::{SearchResult, ShardSearch};

@@ -8,7 +8,7 @@ use serde_json::json;
 use storage::head::ReplayProgress;
 
 use super::guard::Guard;
-use super::serving::HttpApp;
+use super::apps::HttpApp;
 
 /// The start of the response to all other requests.
 pub(crate) const NOT_READY: &str = "granary is not ready";
