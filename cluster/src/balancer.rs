@@ -101,7 +101,8 @@ impl Balancer {
             let memory = self.rings.entry(ring.name.clone()).or_default();
             nodes.may_substitute = memory.may_substitute(round, ring, &nodes);
             let needed_ms = &mut memory.needed_ms;
-            let plan = Plan { round, ring, nodes, needed_ms, may_place: former < FORMER_MAX };
+            let plan =
+                BalancePlan { round, ring, nodes, needed_ms, may_place: former < FORMER_MAX };
             assignments.append(&mut plan.assignments());
         }
         assignments.truncate(ASSIGNMENTS_MAX);
@@ -110,7 +111,7 @@ impl Balancer {
 }
 
 /// The round of one hashring.
-struct Plan<'a> {
+struct BalancePlan<'a> {
     round: &'a Round<'a>,
     ring: &'a Hashring,
     nodes: Nodes<'a>,
@@ -118,7 +119,7 @@ struct Plan<'a> {
     may_place: bool,
 }
 
-impl<'a> Plan<'a> {
+impl<'a> BalancePlan<'a> {
     fn assignments(mut self) -> Vec<Assignment> {
         let mut tenants = self.tenants();
         self.needed_ms.retain(|name, _| tenants.binary_search_by(|t| t.name.cmp(name)).is_ok());

@@ -21,9 +21,7 @@ use crate::wire::Discovered;
 /// Knowledge of a node in one round.
 #[derive(Debug)]
 pub struct View<'a> {
-    /// This node.
     pub me: NodeId,
-    /// Its address.
     pub address: &'a str,
     /// The promise that it had given before this round.
     pub promise: Option<Promise>,

@@ -19,7 +19,7 @@ use crate::lease::shares::Needs;
 use crate::load::Load;
 use crate::membership::Membership;
 use crate::options::{Channel, ClusterDeps, ClusterOptions, Keeping};
-use crate::raft::{LogOutline, Standing};
+use crate::raft::{LogOutline, LogPosition};
 use crate::service::RaftService;
 use crate::state::PairKey;
 use crate::state::{
@@ -136,7 +136,6 @@ impl Cluster {
         let _ = self.membership.needs.set(needs);
     }
 
-    /// Id of this node.
     pub fn node_id(&self) -> NodeId {
         self.membership.node_id()
     }
@@ -186,7 +185,7 @@ impl Cluster {
     }
 
     /// The position of this node's Raft log.
-    pub fn raft_standing(&self) -> Standing {
+    pub fn raft_standing(&self) -> LogPosition {
         self.membership.raft.standing()
     }
 

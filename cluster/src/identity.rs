@@ -155,7 +155,6 @@ impl Identity {
         }
     }
 
-    /// Id of this node.
     pub fn node_id(&self) -> NodeId {
         self.record.lock().node_id
     }

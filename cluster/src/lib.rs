@@ -56,7 +56,7 @@ pub use health::{Cover, Health, Shortages};
 pub use lease::Lease;
 pub use load::Load;
 pub use options::{Channel, ClusterDeps, ClusterOptions, Dial, Keeping, Timings, WallClock};
-pub use raft::{EntryId, LogOutline, Standing, Term};
+pub use raft::{EntryId, LogOutline, LogPosition, Term};
 pub use recover::Survivor;
 pub use seed::Seed;
 pub use service::RaftService;

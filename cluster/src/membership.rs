@@ -157,7 +157,6 @@ impl Membership {
         })
     }
 
-    /// Id of this node.
     pub fn node_id(&self) -> NodeId {
         self.identity.node_id()
     }

@@ -272,7 +272,6 @@ pub struct ClusterDeps {
     pub kv: Arc<dyn KeyValue>,
     /// Connections to other nodes.
     pub dial: Arc<dyn Dial>,
-    /// The wall clock.
     pub clock: Arc<dyn WallClock>,
     /// Seed of all randomness, a new one at each start (from the OS in production).
     pub seed: u64,

@@ -13,7 +13,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 /// A node that may own shards.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The node.
     pub id: NodeId,
     /// Its failure zone; nodes without one share the zone `""`.
     pub zone: String,

@@ -12,7 +12,7 @@ mod offline;
 mod snapshot;
 mod types;
 
-pub use log_position::{EntryId, LogOutline, Standing, Term};
+pub use log_position::{EntryId, LogOutline, LogPosition, Term};
 pub use node::{RaftDeps, RaftNode, Written};
 pub use offline::{Stored, cluster_of_snapshot};
 

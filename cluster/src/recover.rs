@@ -58,7 +58,6 @@ impl Survivor {
         Ok(Survivor { files, data_dir: data_dir.to_owned(), identity, stored, blocking })
     }
 
-    /// Its id.
     pub fn node_id(&self) -> NodeId {
         self.identity.node_id()
     }

@@ -31,9 +31,7 @@ impl Phase {
 pub struct Status {
     /// Progress into the cluster.
     pub phase: Phase,
-    /// The node.
     pub node_id: NodeId,
-    /// Its cluster.
     pub cluster_id: Option<ClusterId>,
     /// The leader, if known.
     pub leader: Option<NodeId>,

@@ -66,7 +66,6 @@ pub enum Fitness {
 /// A node that may vote.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
-    /// The node.
     pub id: NodeId,
     /// Its failure zone.
     pub zone: String,

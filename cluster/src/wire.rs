@@ -74,7 +74,6 @@ fn unreadable(why: &str) -> Status {
 /// Where a node can be reached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contact {
-    /// The node.
     pub id: NodeId,
     /// `host:port` of its gRPC edge.
     pub address: String,
@@ -117,7 +116,6 @@ pub struct Grant {
     pub heard_round: u64,
     /// Cluster time when the heartbeat was sent.
     pub cluster_time_ms: i64,
-    /// The live nodes.
     pub live: BTreeSet<NodeId>,
     /// What the receiver may use of the limits of the cluster.
     #[serde(default)]
@@ -195,7 +193,6 @@ pub enum Proposed {
 /// A command for the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// The command.
     pub command: Change,
 }
 
@@ -219,7 +216,6 @@ pub enum Discover {
 pub struct Discovered {
     /// The node that answers.
     pub me: Contact,
-    /// Its cluster.
     #[serde(with = "hex_cluster_id")]
     pub cluster: Option<ClusterId>,
     /// Addresses of its cluster's members.

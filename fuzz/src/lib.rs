@@ -22,7 +22,6 @@ pub fn labels() -> Labels {
     Labels::from_pairs([("__name__", "up"), ("job", "a")]).expect("valid")
 }
 
-/// An exemplar.
 pub fn exemplar() -> Exemplar {
     let labels = Labels::from_pairs([("trace_id", "4b")]).expect("valid");
     Exemplar { timestamp_ms: 5, value: 0.5, labels }

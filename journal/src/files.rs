@@ -91,7 +91,6 @@ pub trait Files: Send + Sync + Debug {
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
     /// Renames a file or directory; replaces a file of the new name.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file.
     fn remove_file(&self, path: &Path) -> io::Result<()>;
     /// Removes a directory with its content.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;

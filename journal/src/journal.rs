@@ -46,7 +46,6 @@ pub struct Stats {
     pub staged_bytes: u64,
     /// Last durable position.
     pub durable: Position,
-    /// Last staged position.
     pub last_staged: Position,
 }
 

@@ -16,7 +16,6 @@ const MAGIC: [u8; 8] = *b"granjrnl";
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 48;
 
-/// The header of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct SegmentHeader {
     /// Number of the segment, as in the file's name.

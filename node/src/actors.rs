@@ -51,9 +51,7 @@ mod upload;
 /// The parts of the node that its actors share.
 #[derive(Clone)]
 pub struct Services {
-    /// The cluster.
     pub cluster: Cluster,
-    /// The head.
     pub head: Arc<Head>,
     /// Local blocks and bucket.
     pub blocks: Arc<Blocks>,

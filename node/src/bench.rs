@@ -69,7 +69,6 @@ pub enum BenchError {
     /// A report cannot be read.
     #[error("{file}: {why}")]
     Report {
-        /// Its file.
         file: String,
         /// What is wrong.
         why: String,

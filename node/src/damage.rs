@@ -132,11 +132,11 @@ impl Record {
 pub struct JournalDamage {
     files: Arc<dyn Files>,
     path: PathBuf,
-    state: Mutex<State>,
+    state: Mutex<DamageState>,
 }
 
 #[derive(Debug)]
-struct State {
+struct DamageState {
     record: Record,
     /// The last missing frame that the replay found.
     last: Position,
@@ -180,7 +180,7 @@ impl JournalDamage {
             write(&mut file, record)?;
         }
         let last = missing.into_iter().max().unwrap_or_default().max(record.healed);
-        let state = Mutex::new(State { record, last, until_ms: i64::MAX });
+        let state = Mutex::new(DamageState { record, last, until_ms: i64::MAX });
         Ok(JournalDamage { files, path, state })
     }
 

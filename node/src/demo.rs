@@ -44,7 +44,6 @@ pub enum DemoError {
     /// Another program listens on an address.
     #[error("the address {address} is taken; choose another one with {flag}=HOST:PORT")]
     PortTaken {
-        /// The address.
         address: std::net::SocketAddr,
         /// The demo's flag for it.
         flag: &'static str,
@@ -52,7 +51,6 @@ pub enum DemoError {
     /// The demo cannot listen on an address for another reason.
     #[error("cannot listen on {address} ({flag}): {error}")]
     Listen {
-        /// The address.
         address: std::net::SocketAddr,
         /// The demo's flag for it.
         flag: &'static str,
@@ -98,9 +96,7 @@ pub enum DemoError {
     /// A tenant could not be given to its hashring.
     #[error("tenant {tenant} cannot be routed to {hashring}: {error}")]
     Route {
-        /// The tenant.
         tenant: String,
-        /// The hashring.
         hashring: String,
         /// The node's answer.
         error: String,

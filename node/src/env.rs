@@ -85,7 +85,6 @@ pub struct Env {
     pub files: Arc<dyn Files>,
     /// The key-value store for metadata that can be rebuilt.
     pub key_value: OpenKeyValue,
-    /// The wall clock.
     pub clock: Arc<dyn WallClock>,
     /// Connects to other nodes.
     pub dial: Arc<dyn Dial>,

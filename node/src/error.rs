@@ -6,7 +6,6 @@ pub enum NodeError {
     /// A listener could not be opened.
     #[error("cannot listen on {address} ({flag}): {source}")]
     Listen {
-        /// The address.
         address: String,
         /// The flag that sets it.
         flag: &'static str,

@@ -105,7 +105,6 @@ pub(crate) fn slots(config: &Config) -> u64 {
     (config.query.concurrent_max as u64 / 4).max(4)
 }
 
-/// The thread of a ruler.
 pub(crate) struct RulerThread {
     ruler: Arc<Ruler>,
     ended: oneshot::Receiver<()>,

@@ -138,14 +138,14 @@ pub(crate) struct Settings {
 #[derive(Default)]
 pub(crate) struct Tracker {
     settings: OnceLock<Settings>,
-    state: Mutex<State>,
+    state: Mutex<TrackerState>,
     pub reads: MetricReads,
     /// Wakes the task that keeps the running queries on disk.
     pub began: Notify,
 }
 
 #[derive(Default)]
-struct State {
+struct TrackerState {
     count: u64,
     /// The oldest first.
     active: BTreeMap<u64, Arc<Entry>>,

@@ -81,12 +81,12 @@ pub struct Matcher {
     name: String,
     op: MatchOp,
     value: String,
-    plan: Plan,
+    plan: MatchPlan,
 }
 
 /// The way to match a value. Most regular expressions are literals or alternatives of literals.
 #[derive(Clone, Debug)]
-enum Plan {
+enum MatchPlan {
     /// One literal.
     Literal(String),
     /// Alternatives: `a|b|c`, sorted.
@@ -110,7 +110,7 @@ impl Matcher {
 
     /// An `=` matcher.
     pub fn equal(name: &str, value: &str) -> Matcher {
-        let plan = Plan::Literal(value.to_owned());
+        let plan = MatchPlan::Literal(value.to_owned());
         Matcher { name: name.to_owned(), op: MatchOp::Equal, value: value.to_owned(), plan }
     }
 
@@ -138,14 +138,16 @@ impl Matcher {
     #[inline]
     pub fn matches_bytes(&self, value: &[u8]) -> bool {
         let hit = match &self.plan {
-            Plan::Literal(literal) => value == literal.as_bytes(),
-            Plan::OneOf(literals) => literals.binary_search_by(|l| l.as_bytes().cmp(value)).is_ok(),
-            Plan::Prefix(prefix) => value.starts_with(prefix.as_bytes()),
-            Plan::PrefixAndMore(prefix) => {
+            MatchPlan::Literal(literal) => value == literal.as_bytes(),
+            MatchPlan::OneOf(literals) => {
+                literals.binary_search_by(|l| l.as_bytes().cmp(value)).is_ok()
+            }
+            MatchPlan::Prefix(prefix) => value.starts_with(prefix.as_bytes()),
+            MatchPlan::PrefixAndMore(prefix) => {
                 value.len() > prefix.len() && value.starts_with(prefix.as_bytes())
             }
-            Plan::Wildcards(pattern) => pattern.is_match(value),
-            Plan::Regex(regex) => regex.is_match(value),
+            MatchPlan::Wildcards(pattern) => pattern.is_match(value),
+            MatchPlan::Regex(regex) => regex.is_match(value),
         };
         hit != self.is_negative()
     }
@@ -177,10 +179,10 @@ impl Matcher {
     pub fn set_matches(&self) -> Option<Vec<&str>> {
         match (&self.plan, self.is_negative()) {
             (_, true) => None,
-            (Plan::Literal(literal), _) => Some(vec![literal]),
-            (Plan::OneOf(literals), _) => Some(literals.iter().map(String::as_str).collect()),
-            (Plan::Prefix(_) | Plan::PrefixAndMore(_), _) => None,
-            (Plan::Wildcards(_) | Plan::Regex(_), _) => None,
+            (MatchPlan::Literal(literal), _) => Some(vec![literal]),
+            (MatchPlan::OneOf(literals), _) => Some(literals.iter().map(String::as_str).collect()),
+            (MatchPlan::Prefix(_) | MatchPlan::PrefixAndMore(_), _) => None,
+            (MatchPlan::Wildcards(_) | MatchPlan::Regex(_), _) => None,
         }
     }
 
@@ -188,8 +190,10 @@ impl Matcher {
     pub fn prefix(&self) -> Option<&str> {
         match (&self.plan, self.is_negative()) {
             (_, true) => None,
-            (Plan::Prefix(p) | Plan::PrefixAndMore(p) | Plan::Literal(p), _) => Some(p),
-            (Plan::OneOf(_) | Plan::Wildcards(_) | Plan::Regex(_), _) => None,
+            (MatchPlan::Prefix(p) | MatchPlan::PrefixAndMore(p) | MatchPlan::Literal(p), _) => {
+                Some(p)
+            }
+            (MatchPlan::OneOf(_) | MatchPlan::Wildcards(_) | MatchPlan::Regex(_), _) => None,
         }
     }
 }

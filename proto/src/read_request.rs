@@ -57,7 +57,6 @@ pub enum RequestError {
     Matcher(#[from] MatcherError),
 }
 
-/// A remote read.
 #[derive(Debug)]
 pub struct RemoteRead {
     /// The queries, in the order of their answers.

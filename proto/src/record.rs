@@ -50,7 +50,6 @@ pub enum RecordError {
 /// `timestamps` and `values`. `clear` allows to reuse the buffers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct SampleBatch {
-    /// The tenant.
     pub tenant: TenantName,
     /// Epoch of the tenant's ring when the request was routed.
     pub epoch: Epoch,
@@ -261,7 +260,6 @@ impl MetricType {
 pub struct MetadataEntry {
     /// Name of the family.
     pub family: String,
-    /// Its type.
     pub metric_type: MetricType,
     /// Its help text.
     pub help: String,
@@ -272,7 +270,6 @@ pub struct MetadataEntry {
 /// Metadata of one tenant from one request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MetadataBatch {
-    /// The tenant.
     pub tenant: TenantName,
     /// Epoch of the tenant's ring when the request was routed.
     pub epoch: Epoch,
@@ -299,11 +296,8 @@ impl MetadataBatch {
 /// A record of any kind.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Record {
-    /// Samples.
     Samples(SampleBatch),
-    /// Metadata.
     Metadata(MetadataBatch),
-    /// Exemplars.
     Exemplars(ExemplarBatch),
 }
 

@@ -54,7 +54,6 @@ impl fmt::Display for Type {
 /// A function of the language.
 #[derive(Debug)]
 pub struct Function {
-    /// Its name.
     pub name: &'static str,
     /// Types of the arguments. Repeated arguments have the last type.
     pub(crate) args: &'static [Type],

@@ -167,7 +167,6 @@ impl<T: Send + 'static, F: FnOnce(QueryResult) -> T + Send + 'static> Query<F> {
         Query { plan: Arc::new(plan), finish: Arc::new(Mutex::new(Some(finish))) }
     }
 
-    /// Its plan.
     pub fn plan(&self) -> &Plan {
         &self.plan
     }

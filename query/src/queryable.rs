@@ -22,7 +22,6 @@ pub enum Aggregate {
     /// Their mean.
     #[default]
     Average,
-    /// Their sum.
     Sum,
     /// The least.
     Min,

@@ -13,7 +13,6 @@ use crate::plan::Grid;
 use crate::queryable::Columns;
 use crate::row::present;
 
-/// The result of a query.
 #[derive(Debug)]
 pub struct QueryResult {
     pub(crate) value: ResultValue,
@@ -88,7 +87,6 @@ pub(crate) struct RangeSeries {
     pub columns: Columns,
 }
 
-/// The type of a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResultType {
     /// One number.

@@ -80,7 +80,6 @@ pub struct SavedAlert {
 pub(crate) type Alerts = BTreeMap<Labels, Alert>;
 
 impl Alert {
-    /// Its state.
     pub fn state(&self) -> AlertState {
         match (self.resolved_ms, self.fired_ms) {
             (Some(_), _) => AlertState::Inactive,

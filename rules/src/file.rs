@@ -60,13 +60,11 @@ pub(crate) enum Mistakes {
     Tolerated,
 }
 
-/// A group of a file.
 #[derive(Debug)]
 pub struct FileGroup {
     /// `namespace/name` of its `PrometheusRule`; "" in a plain file. Only within one are the names
     /// of groups different.
     pub object: String,
-    /// The group.
     pub group: Group,
 }
 

@@ -21,7 +21,6 @@ const DURATION_MS_MAX: i64 = i64::MAX / 1_000_000;
 /// Rules that are evaluated in order, at the same times.
 #[derive(Debug)]
 pub struct Group {
-    /// Its name.
     pub name: String,
     /// Time between two evaluations; `None` for the default.
     pub interval_ms: Option<i64>,
@@ -29,7 +28,6 @@ pub struct Group {
     pub query_offset_ms: i64,
     /// Most results of a rule.
     pub limit: Option<usize>,
-    /// Its rules.
     pub rules: Vec<Rule>,
     /// What it was made of.
     pub spec: GroupSpec,
@@ -60,7 +58,6 @@ pub struct Alerting {
     pub for_ms: i64,
     /// An alert fires for so long after the query has lost it.
     pub keep_firing_for_ms: i64,
-    /// Templates of the annotations.
     pub annotations: BTreeMap<String, Template>,
     pub(crate) labels: BTreeMap<String, Template>,
 }

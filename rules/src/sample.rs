@@ -30,16 +30,13 @@ impl Value {
 /// A series at one time.
 #[derive(Clone, Debug)]
 pub struct Sample {
-    /// Its labels.
     pub labels: Labels,
-    /// Its value.
     pub value: Value,
 }
 
 /// The result of a rule's query.
 #[derive(Clone, Debug, Default)]
 pub struct Answer {
-    /// Its samples.
     pub samples: Vec<Sample>,
     /// Data that was missing. That may fire an alert, but resolves none.
     pub missing: Option<Missing>,

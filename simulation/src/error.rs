@@ -32,7 +32,6 @@ pub enum SimulationError {
     /// The process of a seed could not be started or waited for. Try again.
     #[error("the process of seed {seed}: {source}")]
     Process {
-        /// The seed.
         seed: u64,
         /// The system's error.
         source: io::Error,

@@ -28,7 +28,6 @@ pub struct NetworkKnobs {
     pub latency_max: Duration,
 }
 
-/// See the module.
 pub struct Fleet {
     pub sim: Sim<'static>,
     pub hosts: Vec<Arc<Host>>,

@@ -62,7 +62,6 @@ pub struct Counts {
     pub samples_unacked_shown: u64,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct History {
     attempts: BTreeMap<u64, Attempt>,

@@ -140,7 +140,6 @@ pub struct Machine {
     pub cold_disk: Duration,
 }
 
-/// See the module.
 pub struct Host {
     /// Its name in the network and that of its node.
     pub name: String,

@@ -83,7 +83,6 @@ pub struct HostRecord {
 /// Makes a host that joins, from its index and that of its ring.
 pub type MakeHost = Box<dyn Fn(usize, usize) -> Arc<Host>>;
 
-/// See the module.
 pub struct Nemesis {
     plan: Rc<Plan>,
     waiting: VecDeque<Planned>,

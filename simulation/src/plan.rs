@@ -27,7 +27,6 @@ pub struct RingPlan {
     pub hosts: Vec<usize>,
 }
 
-/// See the module.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub profile: Profile,

@@ -56,7 +56,6 @@ pub fn run(seed: u64, arguments: &Arguments) -> Ending {
 /// The state that the harness and the clients in the network share.
 type SharedCell = Rc<RefCell<SharedState>>;
 
-/// See the module.
 struct Run {
     seed: u64,
     plan: Rc<Plan>,

@@ -11,7 +11,6 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 /// Events that the report of a failure shows.
 pub const EVENTS_MAX: usize = 40;
 
-/// See the module.
 #[derive(Default)]
 pub struct Trace {
     hash: Xxh3,

@@ -44,7 +44,6 @@ const MISSED_ACK_PERCENT: u64 = 3;
 /// A tenant of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantPlan {
-    /// Its name.
     pub name: TenantName,
     /// The hashring that it is routed to; `None` for a soft tenant.
     pub hard_ring: Option<String>,
@@ -76,7 +75,6 @@ pub struct WorkloadOptions {
     pub has_all_protocols: bool,
 }
 
-/// See the module.
 pub struct Workload {
     options: WorkloadOptions,
     random: Random,

@@ -28,12 +28,12 @@ pub trait SharedMemory: Debug + Send + Sync {
 
 /// What a part of a budget has taken out of the whole; given back at the end.
 #[derive(Debug)]
-struct Part {
+struct BudgetPart {
     whole: Arc<Budget>,
     taken: Mutex<u64>,
 }
 
-impl SharedMemory for Part {
+impl SharedMemory for BudgetPart {
     fn take(&self, bytes: u64) -> Result<(), StorageError> {
         self.whole.take(bytes)?;
         *self.taken.lock() += bytes;
@@ -46,7 +46,7 @@ impl SharedMemory for Part {
     }
 }
 
-impl Drop for Part {
+impl Drop for BudgetPart {
     fn drop(&mut self) {
         self.whole.give_back(*self.taken.lock());
     }
@@ -62,11 +62,11 @@ pub struct Budget {
     /// The least that it takes from the shared memory at once.
     step: u64,
     shared: Option<Arc<dyn SharedMemory>>,
-    state: Mutex<State>,
+    state: Mutex<BudgetState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct BudgetState {
     used: u64,
     used_max: u64,
     /// Bytes that may be used without taking more from the shared memory.
@@ -78,14 +78,14 @@ struct State {
 impl Budget {
     /// A budget of `limit` bytes of its own.
     pub fn new(limit: u64) -> Budget {
-        let state = Mutex::new(State { granted: limit, ..State::default() });
+        let state = Mutex::new(BudgetState { granted: limit, ..BudgetState::default() });
         Budget { limit, own: limit, step: 0, shared: None, state }
     }
 
     /// A budget of `limit` bytes. The first `own` of them are there for sure, and the others come
     /// out of the shared memory.
     pub fn sharing(limit: u64, own: u64, shared: Arc<dyn SharedMemory>) -> Budget {
-        let state = Mutex::new(State { granted: own, ..State::default() });
+        let state = Mutex::new(BudgetState { granted: own, ..BudgetState::default() });
         Budget { limit, own, step: STEP_BYTES, shared: Some(shared), state }
     }
 
@@ -97,7 +97,7 @@ impl Budget {
     /// A part that may take at most `limit` bytes.
     pub fn part_within(self: &Arc<Budget>, limit: u64) -> Budget {
         let limit = limit.min(self.limit);
-        let part = Part { whole: self.clone(), taken: Mutex::new(0) };
+        let part = BudgetPart { whole: self.clone(), taken: Mutex::new(0) };
         // What the part takes ahead is missing in the whole.
         let step = STEP_BYTES.min(limit / 256);
         Budget { step, ..Budget::sharing(limit, 0, Arc::new(part)) }
@@ -120,7 +120,7 @@ impl Budget {
         taken
     }
 
-    fn take_with(&self, state: &mut State, bytes: u64) -> Result<(), StorageError> {
+    fn take_with(&self, state: &mut BudgetState, bytes: u64) -> Result<(), StorageError> {
         let used = state.used.saturating_add(bytes);
         if used > self.limit || state.is_closed {
             return Err(StorageError::OverBudget { limit: self.limit });

@@ -29,9 +29,7 @@ pub use plan::{CutPolicy, Due, plan, turn_ms};
 pub struct CutTarget<'a> {
     /// The disk for the blocks.
     pub files: Arc<dyn Files>,
-    /// The local blocks.
     pub blocks: &'a LocalBlocks,
-    /// This node.
     pub node: NodeId,
     /// Epoch of the hashring that the node knows.
     pub epoch: Epoch,

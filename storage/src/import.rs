@@ -50,7 +50,6 @@ const RESUMED_MS_MAX: u64 = 3 * 3_600_000;
 /// Whose samples are imported.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// The tenant.
     pub tenant: TenantName,
     /// Name of the external label that holds it.
     pub tenant_label: String,

@@ -18,7 +18,6 @@ const WORDS: usize = SHARDS as usize / 64;
 pub struct ShardSet([u64; WORDS]);
 
 impl ShardSet {
-    /// All shards.
     pub const ALL: ShardSet = ShardSet([u64::MAX; WORDS]);
 
     /// Whether a shard is in the set.
@@ -73,7 +72,6 @@ impl Shards {
 /// The series of one tenant that a read has come across.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
-    /// Their shards.
     pub shards: ShardSet,
     /// Their number. A series counts once for the head and for each block.
     pub series: u64,

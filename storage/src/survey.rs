@@ -33,7 +33,6 @@ impl Amount {
 /// Blocks of one tenant that a shorter retention has cut off.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shortening {
-    /// The tenant.
     pub tenant: TenantName,
     /// How far their deletion has come.
     pub stage: ShorteningStage,

@@ -36,7 +36,6 @@ pub struct BlockSummary {
     pub ulid: Ulid,
     /// The block as a span.
     pub span: Span,
-    /// Its state.
     pub state: BlockState,
 }
 

@@ -9,7 +9,6 @@ use serde_json::Value;
 pub struct Block {
     /// Its id.
     pub ulid: String,
-    /// Its folder.
     pub folder: PathBuf,
     /// Its meta.json.
     pub meta: Value,

@@ -47,7 +47,6 @@ pub enum Framing {
 /// A request to be sent.
 #[derive(Debug, Clone)]
 pub struct Request<'a> {
-    /// Method.
     pub method: &'a str,
     /// Path with the query string.
     pub path: &'a str,
@@ -98,7 +97,6 @@ pub fn get(address: SocketAddr, path: &str) -> Result<Response, String> {
     send(address, &request)
 }
 
-/// POST of a form.
 pub fn post_form(address: SocketAddr, path: &str, form: &str) -> Result<Response, String> {
     let headers = [("Content-Type", "application/x-www-form-urlencoded")];
     let body = form.as_bytes();

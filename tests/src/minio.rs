@@ -27,7 +27,6 @@ pub struct Minio {
     pub s3: SocketAddr,
     /// The certificate of its CA.
     pub ca_file: PathBuf,
-    /// The process.
     pub process: Process,
     data: PathBuf,
 }

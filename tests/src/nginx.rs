@@ -26,7 +26,6 @@ pub enum Upstream {
 pub struct Nginx {
     /// Where it listens.
     pub address: SocketAddr,
-    /// The process.
     pub process: Process,
 }
 

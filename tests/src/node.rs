@@ -38,7 +38,6 @@ impl Addresses {
 pub struct Node {
     /// Its name in the cluster.
     pub name: String,
-    /// Its hashring.
     pub hashring: String,
     /// Where it listens.
     pub at: Addresses,

@@ -32,7 +32,6 @@ pub struct PrometheusPlan<'a> {
 pub struct Prometheus {
     /// Where it listens.
     pub address: SocketAddr,
-    /// The process.
     pub process: Process,
 }
 

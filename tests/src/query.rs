@@ -17,14 +17,12 @@ pub struct Answer {
     pub data: Value,
     /// Warnings; a partial response has one.
     pub warnings: Vec<String>,
-    /// Infos.
     pub infos: Vec<String>,
 }
 
 /// One series of an answer.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Series {
-    /// Its labels.
     pub labels: LabelMap,
     /// Milliseconds since the Unix epoch, and the value as it was written.
     pub points: Vec<(i64, String)>,

@@ -14,7 +14,6 @@ use crate::process::Process;
 const READY_LIMIT: Duration = Duration::from_secs(60);
 /// The key that may do everything.
 const ACCESS_KEY: &str = "granary-tests";
-/// Secret of the key.
 pub const SECRET_KEY: &str = "the-right-secret";
 /// Name of the bucket.
 pub const BUCKET: &str = "metrics";
@@ -24,7 +23,6 @@ pub struct Seaweed {
     /// Where it speaks S3.
     pub s3: SocketAddr,
     filer: SocketAddr,
-    /// The process.
     pub process: Process,
     command: Command,
     log: PathBuf,

@@ -11,7 +11,6 @@ const SKIPPED: [&str; 4] = ["target", "node_modules", "dist", ".git"];
 pub struct Source {
     /// Path from the repository's first folder, with `/`.
     pub path: String,
-    /// Its text.
     pub text: String,
 }
 

@@ -56,7 +56,6 @@ pub struct Round<'a> {
     pub now: Instant,
     /// The nodes that get a heartbeat.
     pub nodes: &'a BTreeSet<NodeId>,
-    /// The voters.
     pub voters: &'a Voters,
     /// The last entry that the leader had applied one heartbeat ago.
     pub applied: u64,

@@ -78,7 +78,7 @@ pub struct Sharer {
 
 /// A node's part in the division of one limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Part {
+struct LimitShare {
     used: u64,
     wanted: u64,
     /// Most that the node may use now.
@@ -116,23 +116,26 @@ impl Sharer {
         shares.by_need.get(key).map_or(0, |share| share.headroom)
     }
 
-    fn part(&self, key: &str, limit: u64) -> Part {
+    fn part(&self, key: &str, limit: u64) -> LimitShare {
         let sent = self.sent.as_ref().map_or(0, |sent| sent.of(key, limit));
         let held = self.claims.held.of(key, limit).max(sent);
         match self.claims.needs.get(key) {
             Some(Need { used, wanted, .. }) => {
-                Part { used: *used, wanted: *wanted, held: held.max(*used) }
+                LimitShare { used: *used, wanted: *wanted, held: held.max(*used) }
             }
             // It has not said yet how much of its part it uses.
-            None => Part { used: held, wanted: held, held },
+            None => LimitShare { used: held, wanted: held, held },
         }
     }
 }
 
 /// The next shares of all nodes that may use any.
 pub fn divide_all(sharers: &BTreeMap<NodeId, Sharer>) -> BTreeMap<NodeId, Shares> {
-    let parts =
-        sharers.values().map(|sharer| Part { used: 0, wanted: EVEN_PARTS, held: sharer.even() });
+    let parts = sharers.values().map(|sharer| LimitShare {
+        used: 0,
+        wanted: EVEN_PARTS,
+        held: sharer.even(),
+    });
     let even = divide(EVEN_PARTS, 1, 0, &parts.collect::<Vec<_>>());
     let mut next: BTreeMap<NodeId, Shares> = BTreeMap::new();
     for (id, share) in sharers.keys().zip(even) {
@@ -148,7 +151,8 @@ pub fn divide_all(sharers: &BTreeMap<NodeId, Sharer>) -> BTreeMap<NodeId, Shares
             limit = limit.min(need.limit);
             copies = copies.max(need.copies);
         }
-        let parts: Vec<Part> = sharers.values().map(|sharer| sharer.part(key, limit)).collect();
+        let parts: Vec<LimitShare> =
+            sharers.values().map(|sharer| sharer.part(key, limit)).collect();
         let is_even_enough = next
             .values()
             .zip(&parts)
@@ -168,7 +172,7 @@ pub fn divide_all(sharers: &BTreeMap<NodeId, Sharer>) -> BTreeMap<NodeId, Shares
 
 /// Divides a limit by need. Each node keeps what it uses. The rest is shared out so that the node
 /// that gets least gets as much as possible, but nobody more than it wants.
-fn divide(limit: u64, copies: u64, headroom: u64, parts: &[Part]) -> Vec<Share> {
+fn divide(limit: u64, copies: u64, headroom: u64, parts: &[LimitShare]) -> Vec<Share> {
     let used = parts.iter().fold(0, |sum: u64, part| sum.saturating_add(part.used));
     let rest = limit.saturating_sub(used);
     let room = rest / copies.max(1);

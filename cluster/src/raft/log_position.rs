@@ -25,12 +25,11 @@ pub struct EntryId {
 
 /// The position of a node's log. An index is `None` before the first entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Standing {
+pub struct LogPosition {
     /// The last term in which the node voted or which it follows, as it is on disk.
     pub vote: Term,
     /// Whether the node thinks that it leads that term.
     pub leads: bool,
-    /// The last entry.
     pub last: Option<EntryId>,
     /// Index of the last entry that the node knows to be committed.
     pub committed: Option<u64>,
@@ -65,8 +64,8 @@ pub(super) fn term_of(vote: Option<&Vote>) -> Term {
 
 impl RaftLog {
     /// The position without `leads` and `applied`, which the log does not know.
-    pub(super) fn standing(&self) -> Standing {
-        self.with_image(|image| Standing {
+    pub(super) fn standing(&self) -> LogPosition {
+        self.with_image(|image| LogPosition {
             vote: term_of(image.vote.as_ref()),
             leads: false,
             last: image.last().map(EntryId::from),

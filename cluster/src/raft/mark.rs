@@ -28,7 +28,6 @@ pub struct Mark {
     pub last: Option<LogId>,
 }
 
-/// The file of the mark.
 #[derive(Debug)]
 pub struct MarkFile {
     written: Mutex<(SlotFile, Option<Mark>)>,

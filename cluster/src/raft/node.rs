@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use super::log::{LogOptions, RaftLog};
-use super::log_position::{EntryId, LogOutline, Standing, term_of};
+use super::log_position::{EntryId, LogOutline, LogPosition, term_of};
 use super::machine::Machine;
 use super::network::{AppendResponse, Network, SnapshotMessage};
 use super::snapshot::SnapshotFile;
@@ -213,13 +213,13 @@ impl RaftNode {
     }
 
     /// The position of the node's log.
-    pub fn standing(&self) -> Standing {
+    pub fn standing(&self) -> LogPosition {
         let standing = self.log.standing();
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         let leads = metrics.state.is_leader() && term_of(Some(&metrics.vote)) == standing.vote;
         let applied = Some(*self.machine.watch_index().borrow()).filter(|index| *index > 0);
-        Standing { leads, applied, ..standing }
+        LogPosition { leads, applied, ..standing }
     }
 
     /// Summary of the log, made by a walk over all entries in memory.

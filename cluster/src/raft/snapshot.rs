@@ -30,7 +30,6 @@ pub struct Applied {
     pub log_id: Option<LogId>,
     /// Last applied membership.
     pub membership: StoredMembership,
-    /// The state.
     pub state: Arc<ClusterState>,
 }
 
@@ -68,7 +67,6 @@ impl Applied {
     }
 }
 
-/// The snapshot file.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
     files: Arc<dyn Files>,

@@ -35,7 +35,6 @@ pub struct Backup {
     /// releases up to 0.4.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ancestors: Option<BTreeSet<String>>,
-    /// The deletions of series.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub series_deletions: Vec<SeriesDeletion>,
     /// The final cutoffs of each tenant's retention rules.
@@ -60,14 +59,12 @@ pub struct Backup {
 pub enum Gap {
     /// No node receives for this hashring, so the routes to it were not restored.
     Hashring {
-        /// Its name.
         name: String,
         /// How many tenants were routed to it.
         routes: usize,
     },
     /// A hashring keeps fewer copies than it did.
     Copies {
-        /// Its name.
         name: String,
         /// The replication factor in the backup.
         before: u32,

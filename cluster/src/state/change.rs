@@ -32,7 +32,10 @@ pub enum Change {
         time_ms: i64,
     },
     /// Applies one part of a backup.
-    Restore { restore: Restore, part: Box<Part> },
+    Restore {
+        restore: Restore,
+        part: Box<Part>,
+    },
     /// Takes the next step between counting nodes and counting zones, if one is due.
     SwitchDomain {
         hashring: String,
@@ -56,7 +59,6 @@ pub enum Change {
         settled: u64,
         remains: Remains,
     },
-    /// Changes the deletions of series.
     DeleteSeries(DeletionChange),
     /// Changes what the cluster knows about its hold on the bucket.
     Custody(CustodyChange),
@@ -65,7 +67,9 @@ pub enum Change {
     /// Changes the terms of an HA pair. Only 0.6 and 0.7 write it.
     Pair(PairKey, PairChange),
     /// Ends all open terms, at this cluster time.
-    EndTerms { time_ms: i64 },
+    EndTerms {
+        time_ms: i64,
+    },
     /// Changes a tenant's retention by selector.
     Cutoffs(String, CutoffChange),
     /// Gives a hashring the copies that its nodes ask for, if that is due.
@@ -75,7 +79,10 @@ pub enum Change {
         time_ms: i64,
     },
     /// Records the endpoints that a member reads.
-    ReportEndpoints { node: NodeId, endpoints: Arc<BTreeSet<Endpoint>> },
+    ReportEndpoints {
+        node: NodeId,
+        endpoints: Arc<BTreeSet<Endpoint>>,
+    },
     /// Stored logs have no tag for it.
     #[serde(untagged)]
     Command(Command),

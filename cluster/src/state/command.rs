@@ -21,7 +21,6 @@ use super::{
 pub enum Command {
     /// Names the cluster. The first one wins.
     Found {
-        /// The cluster.
         #[serde(with = "crate::identity::hex_cluster_id")]
         cluster_id: Option<ClusterId>,
         /// Seed of all series ids.
@@ -70,7 +69,6 @@ pub enum Command {
     Step {
         /// The member.
         node: NodeId,
-        /// Its state.
         from: MemberState,
         /// Its next state.
         to: MemberState,
@@ -198,7 +196,6 @@ pub enum Command {
     },
     /// A node has nothing left of the tenants of these deletions.
     Cleared {
-        /// The node.
         node: NodeId,
         /// The last of the deletions.
         number: u64,
@@ -217,15 +214,11 @@ pub enum Command {
     },
     /// Puts the routes of a hashrings file into effect, unless they
     /// [must wait](ClusterState::why_routes_wait).
-    SetFileRoutes {
-        /// The routes.
-        routes: FileRoutes,
-    },
+    SetFileRoutes { routes: FileRoutes },
     /// Records whether a member can evaluate rules, and which rule files it has.
     ReportRuler {
         /// The member.
         node: NodeId,
-        /// Its report.
         report: RulerReport,
     },
     /// Adds or replaces a group of the API.
@@ -241,9 +234,7 @@ pub enum Command {
     },
     /// Removes groups of the API.
     RemoveRules {
-        /// Their tenant.
         tenant: String,
-        /// Their namespace.
         namespace: String,
         /// `None` for all of it.
         name: Option<String>,
@@ -261,7 +252,6 @@ pub enum Command {
     SetEvaluators {
         /// The entry with the set before. The command does nothing if there is a newer one.
         after: u64,
-        /// The nodes.
         nodes: BTreeSet<NodeId>,
     },
     /// Every node with a lease knows the evaluators: all groups go on.
@@ -384,7 +374,6 @@ impl fmt::Display for Command {
 /// Properties of a node that registers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
-    /// The node.
     pub id: NodeId,
     /// Name that its operator gave it.
     pub name: String,
@@ -394,7 +383,6 @@ pub struct Registration {
     pub http_address: Option<String>,
     /// Failure zone; `""` for none.
     pub zone: String,
-    /// Its roles.
     pub roles: BTreeSet<Role>,
     /// The ring that it receives for. The first node of a ring decides the ring's spec.
     pub hashring: HashringSpec,
@@ -406,7 +394,6 @@ pub struct Registration {
 /// Settings of a ring, which its first node decides.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HashringSpec {
-    /// Its name.
     pub name: String,
     /// Number of owners of each shard.
     pub replication_factor: u32,

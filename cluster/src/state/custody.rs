@@ -98,7 +98,6 @@ pub enum CustodyChange {
     },
     /// The last deletion of a tenant no longer applies to blocks that turn up in the bucket.
     KeepLateBlocks {
-        /// The tenant.
         tenant: String,
         /// When that deletion began.
         began_ms: i64,
@@ -107,7 +106,6 @@ pub enum CustodyChange {
     NoteImports(Option<Imports>),
     /// A node runs on an old disk, and nothing can make up for what it lacks.
     LoseSamples {
-        /// The node.
         node: NodeId,
         /// The times that may be gone.
         times: Times,

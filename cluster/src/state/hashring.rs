@@ -10,7 +10,6 @@ use super::REPLICATION_FACTOR_MAX;
 /// A named set of nodes with its own tenants, replication factor and shard table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hashring {
-    /// Its name.
     pub name: String,
     /// Version of `shards`; 0 before the first table.
     pub epoch: Epoch,

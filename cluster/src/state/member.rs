@@ -84,7 +84,6 @@ impl MemberState {
     }
 }
 
-/// A member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     /// Name that its operator gave it.
@@ -95,14 +94,12 @@ pub struct Member {
     pub http_address: Option<String>,
     /// Failure zone; `""` for none.
     pub zone: String,
-    /// Its roles.
     pub roles: BTreeSet<Role>,
     /// The one ring that it receives for.
     pub hashring: String,
     /// Highest incarnation with which it registered.
     #[serde(rename = "life")]
     pub incarnation: Incarnation,
-    /// Its state.
     pub state: MemberState,
     /// Number in the order of joining: of two members with one name, the greater is the younger.
     #[serde(default)]

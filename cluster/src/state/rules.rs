@@ -21,11 +21,9 @@ pub const GROUP_NAME_BYTES_MAX: usize = 1 << 10;
 /// The name of a group in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GroupKey {
-    /// Its tenant.
     pub tenant: String,
     /// Its file, or the namespace of the API.
     pub namespace: String,
-    /// Its name.
     pub name: String,
 }
 

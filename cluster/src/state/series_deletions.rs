@@ -44,9 +44,7 @@ pub enum DeletionPhase {
 /// A request to delete samples of one tenant.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeriesDeletion {
-    /// Its ID.
     pub id: String,
-    /// The tenant.
     pub tenant: String,
     /// The selectors as they were requested.
     pub selectors: Vec<String>,
@@ -96,21 +94,18 @@ pub enum Effect {
     Erased,
 }
 
-/// A change of the deletions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DeletionChange {
     /// Adds a deletion. It is final at once if its `final_ms` is not after its `created_ms`.
     Request(Box<SeriesDeletion>),
     /// Takes a pending deletion back.
     Undo {
-        /// Its ID.
         id: String,
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
     },
     /// Makes deletions final, unless they were undone.
     Finalize {
-        /// Their IDs.
         ids: Vec<String>,
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,

@@ -90,7 +90,6 @@ impl Settings {
 /// A disk whose samples have one copy fewer than the hashring promises.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostDisk {
-    /// Its node.
     pub node: NodeId,
     /// The node's name.
     pub name: String,

@@ -49,7 +49,7 @@ struct Failure {
 }
 
 #[derive(Default)]
-struct State {
+struct FaultState {
     holds: BTreeMap<u64, PathFilter>,
     next_hold: u64,
     held: usize,
@@ -60,7 +60,7 @@ struct State {
 /// Injects faults into a [`FaultyFiles`].
 #[derive(Default)]
 pub struct Faults {
-    state: Mutex<State>,
+    state: Mutex<FaultState>,
     changed: Condvar,
 }
 

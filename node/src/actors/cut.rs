@@ -36,7 +36,7 @@ const SPILLS_PER_WINDOW: u64 = 24;
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
 /// State of the cut actor.
-pub struct State {
+pub struct CutState {
     arguments: Arguments,
     early_cut: EarlyCut,
     purges: Purges,
@@ -50,31 +50,30 @@ pub struct Arguments {
     pub head: HeadOwner,
 }
 
-/// The cut actor.
 pub struct CutActor;
 
 impl Actor for CutActor {
     type Msg = Message;
-    type State = State;
+    type State = CutState;
     type Arguments = Arguments;
 
     async fn pre_start(
         &self,
         myself: ActorRef<Message>,
         arguments: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
+    ) -> Result<CutState, ActorProcessingErr> {
         myself.send_after(arguments.services.times.tick, || Message::Cut);
         myself.send_after(CHECKPOINT_EVERY, || Message::Checkpoint);
         myself.send_after(FLUSH_EVERY, || Message::Flush);
         let (early_cut, purges) = Default::default();
-        Ok(State { arguments, early_cut, purges, spilled: Instant::now() })
+        Ok(CutState { arguments, early_cut, purges, spilled: Instant::now() })
     }
 
     async fn handle(
         &self,
         myself: ActorRef<Message>,
         message: Message,
-        State { arguments, early_cut, purges, spilled }: &mut State,
+        CutState { arguments, early_cut, purges, spilled }: &mut CutState,
     ) -> Result<(), ActorProcessingErr> {
         let _cuts = arguments.services.blocks.lock_cuts().await;
         // The next message is scheduled after the work, so that they do not pile up behind a long

@@ -31,7 +31,6 @@ pub struct Arguments {
     pub threads: Arc<dyn Threads>,
 }
 
-/// The journal actor.
 pub struct JournalActor;
 
 impl Actor for JournalActor {

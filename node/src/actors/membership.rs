@@ -38,7 +38,6 @@ pub enum Message {
 /// Arguments of the membership actor.
 #[derive(Clone)]
 pub struct Arguments {
-    /// The cluster.
     pub cluster: Cluster,
     /// The node's blocks.
     pub blocks: Arc<Blocks>,
@@ -51,7 +50,7 @@ pub struct Arguments {
 }
 
 /// State of the membership actor.
-pub struct State {
+pub struct MembershipState {
     arguments: Arguments,
     last: Option<String>,
     epoch: u64,
@@ -63,22 +62,21 @@ pub struct State {
     needed_since: Option<Instant>,
 }
 
-/// The membership actor.
 pub struct MembershipActor;
 
 impl Actor for MembershipActor {
     type Msg = Message;
-    type State = State;
+    type State = MembershipState;
     type Arguments = Arguments;
 
     async fn pre_start(
         &self,
         myself: ActorRef<Message>,
         arguments: Arguments,
-    ) -> Result<State, ActorProcessingErr> {
+    ) -> Result<MembershipState, ActorProcessingErr> {
         myself.send_after(CHECK_INTERVAL, || Message::Check);
         let last = Some(String::new());
-        Ok(State {
+        Ok(MembershipState {
             arguments,
             last,
             epoch: 0,
@@ -92,7 +90,7 @@ impl Actor for MembershipActor {
         &self,
         myself: ActorRef<Message>,
         Message::Check: Message,
-        state: &mut State,
+        state: &mut MembershipState,
     ) -> Result<(), ActorProcessingErr> {
         state.check();
         myself.send_after(CHECK_INTERVAL, || Message::Check);
@@ -221,7 +219,7 @@ fn lack_of_memory(head: MemoryUse) -> String {
     )
 }
 
-impl State {
+impl MembershipState {
     fn check(&mut self) {
         if self.arguments.readiness.is_stopping() {
             return;

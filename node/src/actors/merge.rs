@@ -12,7 +12,7 @@ use crate::blocks::jobs::Retries;
 pub(super) struct MergeActor(pub Services);
 
 #[derive(Default)]
-pub(super) struct State {
+pub(super) struct MergeState {
     on_disk: Retries,
     in_bucket: Rounds,
     erasure: DiskErasure,
@@ -20,9 +20,9 @@ pub(super) struct State {
 }
 
 impl Periodic for MergeActor {
-    type State = State;
+    type State = MergeState;
 
-    async fn pass(&self, state: &mut State) -> Passed {
+    async fn pass(&self, state: &mut MergeState) -> Passed {
         let Services { blocks, sync_interval, metrics, .. } = &self.0;
         state.erasure.advance(&self.0).await;
         // The bucket goes first: its jobs read the blocks of the disk while those are there.

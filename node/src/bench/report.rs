@@ -51,9 +51,7 @@ pub struct Server {
     pub pid: u32,
     /// CPU seconds during the run.
     pub cpu_seconds: f64,
-    /// Resident bytes before.
     pub resident_bytes_before: u64,
-    /// Resident bytes after.
     pub resident_bytes_after: u64,
     /// Most resident bytes since the process started.
     pub resident_bytes_max: u64,
@@ -68,11 +66,9 @@ pub struct Report {
     pub ended: Ended,
     /// Samples that were acked with 2xx.
     pub acked_samples: u64,
-    /// Acked samples per second.
     pub acked_samples_per_second: f64,
     /// Series that were written, including those that churn replaced.
     pub series: u64,
-    /// Latency.
     pub latency_ms: LatencyMs,
     /// Attempts by status; `none` if there was no response.
     pub attempts_by_status: BTreeMap<String, u64>,

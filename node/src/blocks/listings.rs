@@ -86,7 +86,7 @@ struct Lister {
     has_reported_use: bool,
     /// The last list before the bucket became foreign. It shows what is missing when it is back.
     dropped: Option<Arc<Listing>>,
-    /// The last list of all blocks that was [`Standing::Overtaken`] here.
+    /// The last list of all blocks that was [`ListStatus::Overtaken`] here.
     overtaken_ms: i64,
 }
 
@@ -114,7 +114,7 @@ struct Known {
 
 /// How a node's list compares with the agreed one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Standing {
+enum ListStatus {
     Current,
     Behind,
     /// The agreed list began later, but has its old blocks from an earlier list. The node lists the
@@ -124,16 +124,16 @@ enum Standing {
 
 impl Known {
     /// A node that was overtaken gets one attempt: it may be too slow to win, or unable to list.
-    fn standing(&self, agreed: &BucketList, overtaken_ms: i64) -> Standing {
+    fn standing(&self, agreed: &BucketList, overtaken_ms: i64) -> ListStatus {
         let had = (self.listed_ms, self.applied);
         let new = (Some(agreed.listed_ms), agreed.applied);
         // Only a look at the bucket can show that a foreign one is this cluster's again.
         if self.stranger.is_some() || had == new || had.0 > new.0 || had.1 > new.1 {
-            Standing::Current
+            ListStatus::Current
         } else if (1..self.full_ms).contains(&agreed.full_ms) && overtaken_ms != self.full_ms {
-            Standing::Overtaken
+            ListStatus::Overtaken
         } else {
-            Standing::Behind
+            ListStatus::Behind
         }
     }
 }
@@ -252,10 +252,10 @@ impl Listings {
         let state = self.cluster.state();
         let agreed = state.bucket_list.as_ref();
         let standing = agreed.map(|list| self.known.borrow().standing(list, lister.overtaken_ms));
-        if standing == Some(Standing::Overtaken) {
+        if standing == Some(ListStatus::Overtaken) {
             lister.overtaken_ms = self.full_list_ms();
         }
-        if let (Some(agreed), Some(Standing::Behind)) = (agreed, standing) {
+        if let (Some(agreed), Some(ListStatus::Behind)) = (agreed, standing) {
             self.follow_state();
             self.load(agreed).await?;
             self.index.recheck_withheld().await;
@@ -275,7 +275,7 @@ impl Listings {
             return Ok(());
         }
         let is_wanted = self.requests.take().is_some_and(|since| !self.has_full_list(since.0));
-        if is_wanted || standing == Some(Standing::Overtaken) || self.is_due(interval) {
+        if is_wanted || standing == Some(ListStatus::Overtaken) || self.is_due(interval) {
             let listed = self.list(lister, is_wanted).await;
             if is_wanted && !matches!(listed, Ok(true)) {
                 self.want();
@@ -422,16 +422,16 @@ mod tests {
     fn a_list_of_new_blocks_does_not_replace_a_later_list_of_all() {
         let known = Known { listed_ms: Some(50), full_ms: 50, applied: 7, ..Known::default() };
         for (listed_ms, full_ms, expected) in [
-            (40, 40, Standing::Current),
-            (50, 50, Standing::Current),
-            (60, 50, Standing::Behind),
-            (60, 60, Standing::Behind),
-            (60, 0, Standing::Behind),
-            (60, 10, Standing::Overtaken),
+            (40, 40, ListStatus::Current),
+            (50, 50, ListStatus::Current),
+            (60, 50, ListStatus::Behind),
+            (60, 60, ListStatus::Behind),
+            (60, 0, ListStatus::Behind),
+            (60, 10, ListStatus::Overtaken),
         ] {
             let list = BucketList { key: String::new(), crc32c: 0, applied: 7, listed_ms, full_ms };
             assert_eq!(known.standing(&list, 0), expected, "{list:?}");
-            assert_ne!(known.standing(&list, 50), Standing::Overtaken, "only one attempt");
+            assert_ne!(known.standing(&list, 50), ListStatus::Overtaken, "only one attempt");
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 use self::sender::Sender;
 use self::sink::Sink;
 use self::source::{Miss, Source};
-use self::state::{Piece, State, StateFile};
+use self::state::{ExportState, Piece, StateFile};
 use super::arguments::{example, node_arguments};
 use super::grid::printable;
 use super::progress::Bar;
@@ -122,7 +122,7 @@ pub(super) fn command() -> Command {
 struct Export<'a> {
     source: Source<'a>,
     sink: Sink,
-    state: State,
+    state: ExportState,
     file: StateFile,
     bar: Bar,
 }
@@ -163,8 +163,12 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
                 Some(earlier) => earlier.began_ms,
                 None => target.check_unused().map(|()| began_ms)?,
             };
-            let mut state =
-                State::new(request_of(arguments), start_ms..end_ms, target.lengths_ms(), began_ms);
+            let mut state = ExportState::new(
+                request_of(arguments),
+                start_ms..end_ms,
+                target.lengths_ms(),
+                began_ms,
+            );
             state.unconfirmed = unused.and_then(|earlier| earlier.unconfirmed);
             state
         }

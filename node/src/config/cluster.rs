@@ -39,7 +39,6 @@ pub enum PeerTrust {
 pub struct PeerPki {
     /// The node's certificate, with those that lead to the CA.
     pub certificate: PathBuf,
-    /// Its key.
     pub key: PathBuf,
     /// The CA of all nodes.
     pub client_ca: PathBuf,

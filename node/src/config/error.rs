@@ -7,13 +7,11 @@ use std::path::PathBuf;
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
-    /// The default.
     Default,
     /// The configuration file.
     File(PathBuf),
     /// An environment variable.
     Environment,
-    /// A flag.
     Flag,
 }
 

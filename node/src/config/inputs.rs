@@ -11,7 +11,6 @@ use super::error::Origin;
 pub struct Given {
     /// The place.
     pub origin: Origin,
-    /// The values.
     pub values: Vec<String>,
 }
 
@@ -20,7 +19,6 @@ pub type Layer = BTreeMap<&'static str, Given>;
 
 /// Everything that a configuration is made of.
 pub struct Inputs<'a> {
-    /// The flags.
     pub flags: Layer,
     /// The environment of the process.
     pub environment: Vec<(OsString, OsString)>,

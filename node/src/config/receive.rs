@@ -68,11 +68,8 @@ pub struct ReceiveConfig {
 /// A field of a client's certificate that names its tenant. The names are those of Thanos.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TenantField {
-    /// The common name.
     CommonName,
-    /// The organization.
     Organization,
-    /// The organizational unit.
     OrganizationalUnit,
 }
 

@@ -17,7 +17,6 @@ use super::{Config, MASK};
 /// Rules and alerts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RulesConfig {
-    /// The rule files.
     pub files: Vec<RulePattern>,
     /// Interval of a group that names none.
     pub interval: Duration,

@@ -74,7 +74,6 @@ pub enum Kind {
     Yaml,
     /// `[TENANT=]GLOB`, given one by one.
     Patterns,
-    /// A URL.
     Url,
     /// URLs, separated by commas or given one by one.
     Urls,

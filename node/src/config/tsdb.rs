@@ -36,7 +36,6 @@ pub struct TsdbConfig {
     pub wal_segment_bytes: u64,
 }
 
-/// The head.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HeadConfig {
     /// Partitions, each with a thread of its own; 0 chooses by the number of cores.

@@ -49,7 +49,6 @@ pub struct Config {
     pub tsdb: TsdbConfig,
     /// The write edge.
     pub receive: ReceiveConfig,
-    /// The head.
     pub head: HeadConfig,
     /// Reading from the bucket.
     pub store: StoreConfig,

@@ -56,7 +56,6 @@ pub(super) struct NodePlan {
     pub(super) name: String,
     /// Its number in the ring.
     pub(super) number: usize,
-    /// Its addresses.
     pub(super) listen: Addresses,
     /// Arguments of `granary`.
     pub(super) args: Vec<String>,

@@ -12,7 +12,6 @@ use tokio_rustls::server::TlsStream;
 
 use super::PeerTls;
 
-/// See the module.
 pub(super) enum Handshake<S> {
     Begun(Accept<S>, SocketAddr, PeerTls),
     Done(TlsStream<S>),

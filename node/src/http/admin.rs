@@ -46,7 +46,6 @@ const CONTESTED_FOR: Duration = Duration::from_secs(3_600);
 
 /// The parts of the node that the administration API shows.
 pub struct AdminEdge {
-    /// The cluster.
     pub cluster: Cluster,
     /// Head and blocks of this node.
     pub replica: Arc<dyn LocalReplica>,
@@ -62,7 +61,6 @@ pub struct AdminEdge {
     pub loaded: watch::Receiver<LoadedFiles>,
     /// The routes that this node's file asks for.
     pub hashrings_file: Arc<HashringsFile>,
-    /// Name of this node.
     pub node_name: String,
     /// Its ring.
     pub hashring: String,

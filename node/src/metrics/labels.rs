@@ -53,7 +53,6 @@ pub struct EndpointLabels {
     pub endpoint: String,
 }
 
-/// Labels of a job.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct JobLabels {
     /// `compact`, `grow`, `downsample`, `mark`, `unmark`, `delete`, `clean`, `disk`.
@@ -87,7 +86,6 @@ pub struct ReplicaLabels {
     pub state: &'static str,
 }
 
-/// Labels of a tenant.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct TenantLabels {
     /// Its name, or `<other>`.
@@ -122,7 +120,6 @@ pub struct ListenerLabels {
     pub listener: &'static str,
 }
 
-/// Labels of an actor.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ActorLabels {
     /// `ingest`, `replication`, `compaction`, `upload`.
@@ -145,7 +142,6 @@ pub struct EvaluationLabels {
     pub result: &'static str,
 }
 
-/// Labels of an Alertmanager.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct AlertmanagerLabels {
     /// Its URL.

@@ -10,7 +10,6 @@ use super::Metrics;
 /// Returns the bytes in use and the size of a memory budget.
 pub(super) type Budget = Box<dyn Fn() -> (u64, u64) + Send + Sync>;
 
-/// Labels of the build.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct BuildLabels {
     /// As `granary version` prints it.

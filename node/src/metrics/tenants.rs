@@ -21,7 +21,6 @@ pub(crate) struct ShownLimits {
 
 pub(super) type LimitsOf = Box<dyn Fn(&TenantName) -> ShownLimits + Send + Sync>;
 
-/// Labels of a refusal.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct RefusalLabels {
     /// As in [`TenantLabels`].
@@ -44,7 +43,6 @@ pub struct StoredLabels {
 /// Labels of a metric whose new series are refused.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct LimitedMetricLabels {
-    /// Its tenant.
     pub tenant: String,
     /// Its name.
     pub metric: String,

@@ -389,7 +389,6 @@ impl Views for FakeViews {
 /// One reader's access to all sources.
 #[derive(Clone)]
 pub struct Fanout {
-    /// The sources.
     pub sources: Sources,
     /// The tenants that the reader may see.
     pub scope: TenantScope,

@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use self::events::Told;
 use self::object::Objects;
-use self::plan::{Plan, Refusals};
+use self::plan::{ObjectChanges, Refusals};
 use self::watcher::Watched;
 use super::Ruler;
 use crate::env::{Kubernetes, LoadedFiles};
@@ -164,7 +164,7 @@ impl Ruler {
             if !self.objects.watched.lock().is_credible(has_groups(&state)) {
                 continue;
             }
-            let Plan { changes, mut refusals } = self.plan(&state, &objects, &refused);
+            let ObjectChanges { changes, mut refusals } = self.plan(&state, &objects, &refused);
             settled = seen.filter(|_| changes.is_empty());
             if self.carry_out(changes, &mut refused).await {
                 refused.retain(|id, refusal| refusal.is_of(objects.get(id)));
@@ -174,7 +174,7 @@ impl Ruler {
         }
     }
 
-    fn plan(&self, state: &ClusterState, objects: &Objects, refused: &Refusals) -> Plan {
+    fn plan(&self, state: &ClusterState, objects: &Objects, refused: &Refusals) -> ObjectChanges {
         plan::plan(state, objects, refused, &|tenant| self.env.limits.of_rules(tenant))
     }
 

@@ -156,7 +156,6 @@ impl Shown<'_> {
 
 /// Checks callers.
 pub struct Guard {
-    /// The users.
     pub users: Arc<Users>,
     /// Where passwords are checked.
     pub blocking: Blocking,

@@ -19,11 +19,11 @@ pub type Payer = Option<TenantName>;
 #[derive(Debug)]
 pub struct FairBudget {
     total: AtomicU64,
-    state: Mutex<State>,
+    state: Mutex<BudgetState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct BudgetState {
     used: u64,
     /// Payers that hold something or wait.
     payers: BTreeMap<Payer, Account>,
@@ -61,7 +61,7 @@ impl FairBudget {
 
     /// A budget that tenants do not use up: also when there is only one, the next finds room.
     pub fn with_reserve(total: u64) -> Arc<FairBudget> {
-        let state = State { expected: 1, ..State::default() };
+        let state = BudgetState { expected: 1, ..BudgetState::default() };
         Arc::new(FairBudget { total: total.into(), state: Mutex::new(state) })
     }
 
@@ -84,7 +84,7 @@ impl FairBudget {
     /// Takes a part at once, without a turn in the queue; `None` if the payer gets no more now.
     pub fn try_take(self: &Arc<FairBudget>, payer: &Payer, amount: u64) -> Option<Held> {
         self.take_if(payer, amount, |state| {
-            state.may_take(self.total(), payer, amount) == Answer::Yes
+            state.may_take(self.total(), payer, amount) == BudgetReply::Yes
         })
     }
 
@@ -101,7 +101,7 @@ impl FairBudget {
         self: &Arc<FairBudget>,
         payer: &Payer,
         amount: u64,
-        may_take: impl FnOnce(&State) -> bool,
+        may_take: impl FnOnce(&BudgetState) -> bool,
     ) -> Option<Held> {
         let mut state = self.state.lock();
         if !state.payers.contains_key(payer) {
@@ -154,10 +154,10 @@ impl FairBudget {
                 continue;
             };
             match state.may_take(self.total(), &payer, amount) {
-                Answer::OverShare => turn += 1,
+                BudgetReply::OverShare => turn += 1,
                 // Else small requests could pass a large one for ever.
-                Answer::NoRoom => return None,
-                Answer::Yes => {
+                BudgetReply::NoRoom => return None,
+                BudgetReply::Yes => {
                     state.take(&payer, amount);
                     state.turns.remove(turn);
                     let account = state.payers.get_mut(&payer).expect("it waits");
@@ -174,7 +174,7 @@ impl FairBudget {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum BudgetReply {
     Yes,
     /// Others come first.
     OverShare,
@@ -182,9 +182,9 @@ enum Answer {
     NoRoom,
 }
 
-impl State {
+impl BudgetState {
     /// Whether a payer may take so much more. It has an account.
-    fn may_take(&self, total: u64, payer: &Payer, amount: u64) -> Answer {
+    fn may_take(&self, total: u64, payer: &Payer, amount: u64) -> BudgetReply {
         let used = self.used.saturating_add(amount);
         let payers = self.payers.len() as u128 + u128::from(self.expected);
         // 128 bits: a total may be as large as a number can be.
@@ -192,11 +192,11 @@ impl State {
         // With a reserve, one that holds exactly a half may still take the other one.
         let all = u128::from(total) + u128::from(self.expected);
         if is_tight && u128::from(self.payers[payer].held) * payers >= all {
-            Answer::OverShare
+            BudgetReply::OverShare
         } else if used > total {
-            Answer::NoRoom
+            BudgetReply::NoRoom
         } else {
-            Answer::Yes
+            BudgetReply::Yes
         }
     }
 

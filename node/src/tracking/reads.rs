@@ -95,12 +95,12 @@ pub(crate) struct TenantReads {
 /// The reads of this node's queries and rules.
 #[derive(Default)]
 pub(crate) struct MetricReads {
-    state: Mutex<State>,
+    state: Mutex<ReadsState>,
     file: Mutex<Option<file::ReadsFile>>,
 }
 
 #[derive(Default)]
-struct State {
+struct ReadsState {
     /// `None` has the selectors that read all tenants.
     tenants: BTreeMap<Option<TenantName>, ReadsReport>,
     bytes: usize,
@@ -222,7 +222,7 @@ impl MetricReads {
         let CountsFor::Named(name) = counts_for else { return counts_for };
         let mut state = self.state.lock();
         state.is_saved = false;
-        let State { tenants, bytes, .. } = &mut *state;
+        let ReadsState { tenants, bytes, .. } = &mut *state;
         let mut record = |tenant| {
             let of_tenant = tenants.entry(tenant).or_insert_with(|| {
                 *bytes += ENTRY_BYTES;
@@ -267,7 +267,7 @@ impl MetricReads {
     }
 }
 
-impl State {
+impl ReadsState {
     fn shrink(&mut self) {
         let mut sizes = Vec::from_iter(self.tenants.values_mut().map(|it| (it.bytes(), it)));
         sizes.sort_by_key(|(bytes, _)| std::cmp::Reverse(*bytes));
@@ -286,7 +286,7 @@ impl State {
                 it.entries().map(|(_, reads)| reads.last_ms() + 1).chain([it.since_ms])
             });
             let none = ReadsReport { since_ms: times.max().unwrap_or(0), ..ReadsReport::default() };
-            *self = State { tenants: [(None, none)].into(), bytes: 0, ..*self };
+            *self = ReadsState { tenants: [(None, none)].into(), bytes: 0, ..*self };
         }
     }
 }

@@ -40,10 +40,10 @@ impl Body {
 
 /// The bodies that wait for their next chunk.
 #[derive(Default)]
-pub(super) struct Bodies(Mutex<State>);
+pub(super) struct Bodies(Mutex<BodiesState>);
 
 #[derive(Default)]
-struct State {
+struct BodiesState {
     waiting: BTreeMap<Key, Body>,
     count: u64,
 }

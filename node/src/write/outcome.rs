@@ -238,7 +238,6 @@ pub enum Unavailable {
     /// The tenant sends faster than it may.
     #[error("{tenant} sends more than {rate} samples a second (ingestion_rate)")]
     TooFast {
-        /// The tenant.
         tenant: TenantName,
         /// Its limit.
         rate: u64,

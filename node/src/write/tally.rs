@@ -26,7 +26,7 @@ pub enum Health {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum State {
+enum CopyState {
     Waiting,
     Durable,
     Failed,
@@ -44,7 +44,7 @@ struct GroupTally {
 struct Asked {
     node: NodeId,
     domain: NodeId,
-    state: State,
+    state: CopyState,
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -149,11 +149,11 @@ impl Tally {
         for index in groups {
             let group = &mut self.groups[*index];
             let asked =
-                group.asked.iter_mut().find(|a| a.node == node && a.state == State::Waiting);
+                group.asked.iter_mut().find(|a| a.node == node && a.state == CopyState::Waiting);
             let Some(entry) = asked else { continue };
-            entry.state = if durable { State::Durable } else { State::Failed };
+            entry.state = if durable { CopyState::Durable } else { CopyState::Failed };
             if planted!("count-failed-copy") {
-                entry.state = State::Durable;
+                entry.state = CopyState::Durable;
             }
             if !durable && group.durable() < self.needed {
                 group.ask_reserve(*index, &mut asks);
@@ -168,7 +168,7 @@ impl Tally {
         for (index, group) in self.groups.iter_mut().enumerate() {
             let missing = self.needed.saturating_sub(group.durable());
             for _ in 0..missing.min(group.possible() - group.durable()) {
-                group.ask_best(index, &mut asks, |state| state == State::Durable);
+                group.ask_best(index, &mut asks, |state| state == CopyState::Durable);
             }
         }
         asks.0
@@ -220,17 +220,17 @@ fn reserves(group: &Group, domains: &Domains, health: impl Fn(NodeId) -> Health)
 
 impl GroupTally {
     fn ask(&mut self, node: NodeId, domain: NodeId, index: usize, asks: &mut Asks) {
-        self.asked.push(Asked { node, domain, state: State::Waiting });
+        self.asked.push(Asked { node, domain, state: CopyState::Waiting });
         asks.add(node, index);
     }
 
     /// Asks a node in a domain that has no copy and expects none.
     fn ask_reserve(&mut self, index: usize, asks: &mut Asks) {
-        self.ask_best(index, asks, |state| state != State::Failed);
+        self.ask_best(index, asks, |state| state != CopyState::Failed);
     }
 
     /// Asks the best reserve outside the domains with a node whose state `covers` them.
-    fn ask_best(&mut self, index: usize, asks: &mut Asks, covers: impl Fn(State) -> bool) {
+    fn ask_best(&mut self, index: usize, asks: &mut Asks, covers: impl Fn(CopyState) -> bool) {
         if planted!("no-fallback") {
             self.fallbacks = FALLBACKS_MAX;
         }
@@ -250,7 +250,7 @@ impl GroupTally {
     }
 
     /// The number of domains with a node in a state that `counts`.
-    fn domains(&self, counts: impl Fn(State) -> bool) -> usize {
+    fn domains(&self, counts: impl Fn(CopyState) -> bool) -> usize {
         let firsts = self.asked.iter().enumerate().filter(|(place, asked)| {
             let mut earlier = self.asked[..*place].iter().filter(|other| counts(other.state));
             counts(asked.state) && !earlier.any(|other| other.domain == asked.domain)
@@ -259,12 +259,12 @@ impl GroupTally {
     }
 
     fn durable(&self) -> usize {
-        self.domains(|state| state == State::Durable)
+        self.domains(|state| state == CopyState::Durable)
     }
 
     /// Domains that have a copy or may still get one.
     fn possible(&self) -> usize {
-        self.domains(|state| state != State::Failed)
+        self.domains(|state| state != CopyState::Failed)
     }
 }
 

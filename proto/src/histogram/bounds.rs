@@ -116,7 +116,6 @@ impl FloatHistogram {
         })
     }
 
-    /// The zero bucket.
     pub fn zero_bucket(&self) -> Bucket {
         Bucket {
             lower: -self.zero_threshold,

@@ -60,7 +60,6 @@ pub enum InvalidHistogram {
     CountMismatch {
         /// Sum of the buckets.
         found: i128,
-        /// Its count.
         count: u64,
     },
     /// The zero bucket has no valid width.

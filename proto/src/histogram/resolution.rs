@@ -12,7 +12,6 @@ pub(super) fn target_index(index: i32, from: i32, to: i32) -> i32 {
     (index.saturating_sub(1) >> shift) + 1
 }
 
-/// The common bounds.
 pub(super) fn common_bounds(a: &[f64], b: &[f64]) -> Arc<[f64]> {
     let mut rest = b.iter().peekable();
     let common = a.iter().copied().filter(|bound| {

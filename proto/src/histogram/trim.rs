@@ -22,7 +22,7 @@ struct Scale {
 
 /// The remaining part of a bucket: its count, and the value that each observation is estimated at.
 #[derive(Clone, Copy)]
-struct Part {
+struct BucketPart {
     count: f64,
     middle: f64,
 }
@@ -34,10 +34,10 @@ impl FloatHistogram {
         let linear = self.is_custom();
         let scale = Scale { positive: true, linear };
         let positive = self.positive_buckets().map(|bucket| part(&bucket, value, trim, scale));
-        let positive: Vec<Part> = positive.collect();
+        let positive: Vec<BucketPart> = positive.collect();
         let scale = Scale { positive: false, linear };
         let negative = self.negative_buckets().map(|bucket| part(&bucket, value, trim, scale));
-        let negative: Vec<Part> = negative.collect();
+        let negative: Vec<BucketPart> = negative.collect();
         let zero = self.trimmed_zero(value, trim);
         let counts = self.positive.counts().iter().chain(self.negative.counts());
         let all = positive.iter().chain(&negative);
@@ -62,7 +62,7 @@ impl FloatHistogram {
 
     /// The remaining part of the zero bucket, unless it is empty. If the histogram has observations
     /// on one side only, the zero bucket ends at zero on the other.
-    fn trimmed_zero(&self, value: f64, trim: Trim) -> Option<Part> {
+    fn trimmed_zero(&self, value: f64, trim: Trim) -> Option<BucketPart> {
         if self.zero_count <= 0.0 || self.zero_count.is_nan() {
             return None;
         }
@@ -70,18 +70,18 @@ impl FloatHistogram {
         let negative = self.negative.counts().iter().any(|count| *count != 0.0);
         let lower = if positive && !negative { 0.0 } else { -self.zero_threshold };
         let upper = if negative && !positive { 0.0 } else { self.zero_threshold };
-        let whole = Part { count: self.zero_count, middle: (lower + upper) / 2.0 };
-        let nothing = Part { count: 0.0, middle: 0.0 };
+        let whole = BucketPart { count: self.zero_count, middle: (lower + upper) / 2.0 };
+        let nothing = BucketPart { count: 0.0, middle: 0.0 };
         Some(match trim {
             Trim::KeepBelow if value <= lower => nothing,
             Trim::KeepBelow if value >= upper => whole,
             Trim::KeepAbove if value <= lower => whole,
             Trim::KeepAbove if value >= upper => nothing,
-            Trim::KeepBelow => Part {
+            Trim::KeepBelow => BucketPart {
                 count: self.zero_count * ((value - lower) / (upper - lower)),
                 middle: (lower + value) / 2.0,
             },
-            Trim::KeepAbove => Part {
+            Trim::KeepAbove => BucketPart {
                 count: self.zero_count * ((upper - value) / (upper - lower)),
                 middle: (value + upper) / 2.0,
             },
@@ -90,19 +90,22 @@ impl FloatHistogram {
 }
 
 /// The remaining part of a positive, negative or custom bucket.
-fn part(bucket: &Bucket, value: f64, trim: Trim, scale: Scale) -> Part {
+fn part(bucket: &Bucket, value: f64, trim: Trim, scale: Scale) -> BucketPart {
     let (stays, cut) = match trim {
         Trim::KeepBelow => (bucket.upper <= value, bucket.lower < value),
         Trim::KeepAbove => (bucket.lower >= value, bucket.upper > value),
     };
     if bucket.count == 0.0 {
-        return Part { count: 0.0, middle: 0.0 };
+        return BucketPart { count: 0.0, middle: 0.0 };
     }
     if stays {
-        return Part { count: bucket.count, middle: middle(bucket.lower, bucket.upper, scale) };
+        return BucketPart {
+            count: bucket.count,
+            middle: middle(bucket.lower, bucket.upper, scale),
+        };
     }
     if !cut {
-        return Part { count: 0.0, middle: 0.0 };
+        return BucketPart { count: 0.0, middle: 0.0 };
     }
     if bucket.lower == f64::NEG_INFINITY {
         return part_from_minus_infinity(bucket, value, trim);
@@ -110,34 +113,36 @@ fn part(bucket: &Bucket, value: f64, trim: Trim, scale: Scale) -> Part {
     if bucket.upper == f64::INFINITY {
         // The spread of the observations is not known: they all go, or all stay.
         return match trim {
-            Trim::KeepAbove if value >= bucket.lower => Part { count: bucket.count, middle: value },
-            _ => Part { count: 0.0, middle: 0.0 },
+            Trim::KeepAbove if value >= bucket.lower => {
+                BucketPart { count: bucket.count, middle: value }
+            }
+            _ => BucketPart { count: 0.0, middle: 0.0 },
         };
     }
     let below = bucket.count * bucket.fraction_below(value, scale.linear);
     match trim {
-        Trim::KeepBelow => Part { count: below, middle: middle(bucket.lower, value, scale) },
+        Trim::KeepBelow => BucketPart { count: below, middle: middle(bucket.lower, value, scale) },
         Trim::KeepAbove => {
-            Part { count: bucket.count - below, middle: middle(value, bucket.upper, scale) }
+            BucketPart { count: bucket.count - below, middle: middle(value, bucket.upper, scale) }
         }
     }
 }
 
 /// The remaining part of the first custom bucket. If it ends above zero, it is assumed to begin at
 /// zero.
-fn part_from_minus_infinity(bucket: &Bucket, value: f64, trim: Trim) -> Part {
+fn part_from_minus_infinity(bucket: &Bucket, value: f64, trim: Trim) -> BucketPart {
     let count = bucket.count;
     let upper = bucket.upper;
     let from_zero = upper > 0.0 && upper.is_finite();
     match trim {
         Trim::KeepBelow if value > 0.0 && from_zero => {
-            Part { count: count * value / upper, middle: value / 2.0 }
+            BucketPart { count: count * value / upper, middle: value / 2.0 }
         }
-        Trim::KeepBelow if upper <= 0.0 => Part { count, middle: value },
+        Trim::KeepBelow if upper <= 0.0 => BucketPart { count, middle: value },
         Trim::KeepAbove if value >= 0.0 && upper > value && from_zero => {
-            Part { count: count * (1.0 - value / upper), middle: (value + upper) / 2.0 }
+            BucketPart { count: count * (1.0 - value / upper), middle: (value + upper) / 2.0 }
         }
-        _ => Part { count: 0.0, middle: 0.0 },
+        _ => BucketPart { count: 0.0, middle: 0.0 },
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::automaton::{Automaton, matcher_tree, within_limits};
 use super::wildcards::Wildcards;
-use super::{MatchOp, Matcher, MatcherError, Plan};
+use super::{MatchOp, MatchPlan, Matcher, MatcherError};
 
 /// Largest compiled regular expression in bytes. A list of names takes about 45 for each letter.
 pub const REGEX_BYTES_MAX: usize = 16 << 20;
@@ -23,7 +23,7 @@ pub const REGEXES_BYTES_MAX: usize = 16 << 20;
 /// all patterns together take a bounded amount of memory.
 #[derive(Clone, Debug, Default)]
 pub struct Regexes {
-    compiled: BTreeMap<String, Plan>,
+    compiled: BTreeMap<String, MatchPlan>,
     bytes: usize,
 }
 
@@ -41,7 +41,7 @@ impl Regexes {
         value: &str,
     ) -> Result<Matcher, MatcherError> {
         let plan = match op {
-            MatchOp::Equal | MatchOp::NotEqual => Plan::Literal(value.to_owned()),
+            MatchOp::Equal | MatchOp::NotEqual => MatchPlan::Literal(value.to_owned()),
             MatchOp::Regex | MatchOp::NotRegex => match without_regex(value) {
                 Some(plan) => plan,
                 None => self.compiled(value)?,
@@ -55,7 +55,7 @@ impl Regexes {
         self.bytes
     }
 
-    fn compiled(&mut self, pattern: &str) -> Result<Plan, MatcherError> {
+    fn compiled(&mut self, pattern: &str) -> Result<MatchPlan, MatcherError> {
         if let Some(known) = self.compiled.get(pattern) {
             return Ok(known.clone());
         }
@@ -65,8 +65,8 @@ impl Regexes {
             )));
         }
         let plan = match Wildcards::parse(pattern) {
-            Some(wildcards) => Plan::Wildcards(wildcards.into()),
-            None => Plan::Regex(self.automaton(pattern)?),
+            Some(wildcards) => MatchPlan::Wildcards(wildcards.into()),
+            None => MatchPlan::Regex(self.automaton(pattern)?),
         };
         self.compiled.insert(pattern.to_owned(), plan.clone());
         Ok(plan)
@@ -89,21 +89,21 @@ pub(super) const META: &[char] =
     &['\\', '.', '+', '*', '?', '(', ')', '|', '[', ']', '{', '}', '^', '$'];
 
 /// The plan of a pattern that needs no regex engine; `None` for other patterns.
-fn without_regex(pattern: &str) -> Option<Plan> {
+fn without_regex(pattern: &str) -> Option<MatchPlan> {
     let in_parens = pattern.strip_prefix('(').and_then(|rest| rest.strip_suffix(')'));
     if let Some(mut literals) = alternatives(in_parens.unwrap_or(pattern)) {
         literals.sort();
         literals.dedup();
         return Some(match literals.len() {
-            1 => Plan::Literal(literals.remove(0)),
-            _ => Plan::OneOf(literals.into()),
+            1 => MatchPlan::Literal(literals.remove(0)),
+            _ => MatchPlan::OneOf(literals.into()),
         });
     }
     if let Some(prefix) = pattern.strip_suffix(".*").filter(|prefix| !prefix.contains(META)) {
-        return Some(Plan::Prefix(prefix.to_owned()));
+        return Some(MatchPlan::Prefix(prefix.to_owned()));
     }
     let prefix = pattern.strip_suffix(".+").filter(|prefix| !prefix.contains(META))?;
-    Some(Plan::PrefixAndMore(prefix.to_owned()))
+    Some(MatchPlan::PrefixAndMore(prefix.to_owned()))
 }
 
 /// The literals of a pattern like `a|b\.c`; `None` for other patterns.

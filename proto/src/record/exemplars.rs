@@ -9,7 +9,6 @@ use crate::{Epoch, Exemplar, Labels, TenantName};
 /// Exemplars of one tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExemplarBatch {
-    /// The tenant.
     pub tenant: TenantName,
     /// Epoch of the tenant's ring when the request was routed.
     pub epoch: Epoch,

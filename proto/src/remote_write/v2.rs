@@ -231,7 +231,6 @@ impl RawMetadata {
         Some(metadata)
     }
 
-    /// The type of the metric.
     pub fn metric_type(&self) -> MetricType {
         MetricType::from_number(self.metric_type)
     }

@@ -33,7 +33,6 @@ pub struct Expr {
 /// Kinds of expression.
 #[derive(Clone, Debug)]
 pub enum ExprKind {
-    /// A number.
     Number {
         /// Its value; a duration in seconds.
         value: f64,
@@ -105,7 +104,6 @@ pub enum ExprKind {
     },
     /// A function call.
     Call {
-        /// The function.
         function: &'static Function,
         /// Its arguments.
         args: Vec<Expr>,
@@ -263,7 +261,6 @@ impl Expr {
         }
     }
 
-    /// Type of its value.
     pub fn value_type(&self) -> Type {
         match &self.kind {
             ExprKind::Number { .. } => Type::Scalar,

@@ -14,7 +14,6 @@ pub(super) const DURATION_SECONDS_MAX: f64 = 9_223_372_036.854_776;
 pub enum DurationExpr {
     /// A literal.
     Number {
-        /// Seconds.
         seconds: f64,
         /// Whether it is written with units.
         duration: bool,

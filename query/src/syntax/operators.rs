@@ -156,7 +156,6 @@ impl AggregateOp {
         found.map(|(_, op)| *op)
     }
 
-    /// Its name.
     pub fn name(self) -> &'static str {
         Self::NAMES.iter().find(|(_, op)| *op == self).map_or("", |(name, _)| name)
     }

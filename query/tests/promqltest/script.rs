@@ -49,7 +49,6 @@ pub struct Eval {
     pub line: usize,
     /// Times of the query.
     pub when: When,
-    /// The query.
     pub query: String,
     /// The expected result.
     pub expect: Expect,
@@ -76,7 +75,6 @@ pub struct Expect {
     pub range: Option<Steps>,
     /// Series with values.
     pub series: Vec<SeriesLine>,
-    /// A scalar.
     pub scalar: Option<f64>,
 }
 

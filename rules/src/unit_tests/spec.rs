@@ -8,14 +8,12 @@ use serde::{Deserialize, Deserializer};
 use crate::group::duration;
 use crate::yaml::{by_name, or_default};
 
-/// A file of tests.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct TestFile {
     /// Patterns of the rule files, from the directory of this file.
     #[serde(deserialize_with = "or_default")]
     pub rule_files: Vec<String>,
-    /// Its tests.
     #[serde(deserialize_with = "or_default")]
     pub tests: Vec<Test>,
     pub(super) evaluation_interval: Millis,

@@ -45,7 +45,6 @@ pub fn finish<T>(future: impl Future<Output = T>) -> T {
     runtime.expect("a runtime without I/O always starts").block_on(future)
 }
 
-/// See the module.
 pub struct Node {
     bucket: Bucket,
     pub disk: MemoryFiles,

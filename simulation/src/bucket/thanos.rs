@@ -18,7 +18,6 @@ use crate::run::merged_meta;
 use crate::violation::Violation;
 use crate::world::store::Store;
 
-/// See the module.
 pub struct Thanos<'a> {
     pub store: &'a Store,
     pub model: &'a Model,

@@ -46,7 +46,6 @@ impl SeenBlock {
     }
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct Watch {
     pub blocks: BTreeMap<Ulid, SeenBlock>,

@@ -25,7 +25,6 @@ const OPERATIONS: [Operation; 10] = [
     Operation::CreateDir,
 ];
 
-/// See the module.
 pub struct Disk {
     memory: MemoryFiles,
     counted: FaultyFiles,

@@ -4,7 +4,6 @@
 
 use crate::random::Random;
 
-/// See the module.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Knobs {
     /// Head partitions.

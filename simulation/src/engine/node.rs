@@ -26,7 +26,6 @@ const TENANT_LABEL: &str = "tenant_id";
 /// Spare segments that the journal keeps.
 const SPARE_SEGMENTS_MAX: usize = 2;
 
-/// See the module.
 pub struct Node {
     pub head: HeadOwner,
     pub blocks: LocalBlocks,

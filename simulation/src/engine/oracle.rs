@@ -32,7 +32,6 @@ struct Pending {
     samples: Vec<Sample>,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct Oracle {
     /// What a reader sees now.

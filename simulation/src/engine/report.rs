@@ -5,7 +5,6 @@ use std::fmt;
 
 use crate::world::disk::CrashKind;
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub seed: u64,

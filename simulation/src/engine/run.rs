@@ -31,7 +31,6 @@ type Result<T> = std::result::Result<T, SimulationError>;
 /// and a new segment one.
 const CRASH_OPERATIONS_MAX: u64 = 60;
 
-/// See the module.
 struct Run {
     knobs: Knobs,
     random: Random,

@@ -32,7 +32,6 @@ enum Shape {
     Conflicts,
 }
 
-/// See the module.
 pub struct Workload {
     tenants: Vec<Tenant>,
     window_ms: i64,

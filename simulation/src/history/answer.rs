@@ -77,6 +77,5 @@ pub struct Answer {
     pub ended_ms: i64,
     /// Whether the answer has no warning that it may lack samples.
     pub is_complete: bool,
-    /// Its series.
     pub series: Vec<ReadSeries>,
 }

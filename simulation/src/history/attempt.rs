@@ -8,7 +8,6 @@ use super::{History, greater_bits};
 use crate::violation::Violation;
 use crate::workload::{Expect, Fate, Outcome, Protocol, Push, SentSample};
 
-/// See the module.
 pub struct Attempt {
     client: String,
     kind: &'static str,

@@ -17,7 +17,6 @@ use crate::workload::{Fate, Outcome, Push, SeriesKey};
 /// Nodes keep exemplars for a day by their own time, which may be ahead. Milliseconds.
 const KEPT_MS: i64 = 23 * 60 * 60 * 1000;
 
-/// See the module.
 #[derive(Default)]
 pub struct Exemplars {
     sent: BTreeMap<(SeriesKey, Exemplar), Sent>,

@@ -5,7 +5,6 @@ use proto::greater_value;
 /// A value that was tried.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tried {
-    /// Its bits.
     pub bits: u64,
     /// When it was first sent.
     pub sent_ms: i64,
@@ -17,7 +16,6 @@ pub struct Tried {
     pub shown_ms: Option<i64>,
 }
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Slot {
     tried: Vec<Tried>,

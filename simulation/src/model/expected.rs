@@ -60,7 +60,6 @@ impl Bound {
     }
 }
 
-/// See the module.
 #[derive(Clone, Debug)]
 pub struct Expected {
     invariant: &'static str,

@@ -19,7 +19,6 @@ struct Place {
     may_be_absent: bool,
 }
 
-/// See the module.
 pub struct Window {
     /// Exclusive.
     start_ms: i64,

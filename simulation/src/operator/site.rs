@@ -33,7 +33,6 @@ const NETWORK: NetworkKnobs = NetworkKnobs {
     latency_max: Duration::from_millis(25),
 };
 
-/// See the module.
 pub struct Site {
     pub fleet: Fleet,
     /// The hosts of the cluster. The fleet may also have others.

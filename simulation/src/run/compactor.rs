@@ -32,7 +32,6 @@ const LATE_PERCENT: u64 = 50;
 /// The label in which the copies of the nodes differ.
 const REPLICA_LABEL: &str = "receive_replica";
 
-/// See the module.
 pub struct Compactor {
     random: Random,
     /// Whether this run has one.

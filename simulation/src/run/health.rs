@@ -39,7 +39,6 @@ pub struct HostHealth {
     had_unreadable_block: bool,
 }
 
-/// See the module.
 #[derive(Clone, Debug, Default)]
 pub struct Health {
     /// By host.

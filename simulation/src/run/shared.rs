@@ -72,7 +72,6 @@ pub struct Acked {
     pub is_urgent: bool,
 }
 
-/// See the module.
 pub struct SharedState {
     pub workload: Workload,
     pub history: History,

@@ -10,7 +10,6 @@ use proto::{Labels, TenantName};
 /// order of label sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesKey {
-    /// Its tenant.
     pub tenant: TenantName,
     /// Its labels, without the tenant's.
     pub labels: Labels,
@@ -66,7 +65,6 @@ pub enum Expect {
 /// A sample of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SentSample {
-    /// Its series.
     pub series: SeriesKey,
     /// Milliseconds since the Unix epoch.
     pub t: i64,
@@ -132,7 +130,6 @@ impl Outcome {
     }
 }
 
-/// See the module.
 #[derive(Clone, Debug)]
 pub struct Push {
     /// Number of this attempt in the run, from 1.
@@ -141,11 +138,9 @@ pub struct Push {
     pub first: u64,
     /// Index of the client.
     pub client: usize,
-    /// Name of the client.
     pub client_name: String,
     /// Value of the tenant header, if it has one.
     pub tenant_header: Option<String>,
-    /// Its protocol.
     pub protocol: Protocol,
     /// Value of `Content-Type`.
     pub content_type: &'static str,

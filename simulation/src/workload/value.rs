@@ -7,7 +7,6 @@
 //! Numbers from `-2^28` down stand for native histograms ([`super::histogram`]). Their bits are
 //! greater than those of all floats, as a histogram beats a float.
 
-/// Bits of a serial.
 const SERIAL_BITS: u32 = 24;
 /// Most tenants that values tell apart.
 pub const TENANTS_MAX: usize = 16;

@@ -12,7 +12,7 @@ struct Kept<T> {
     used: u64,
 }
 
-struct State<K, T> {
+struct CacheState<K, T> {
     kept: BTreeMap<K, Kept<T>>,
     /// The keys by the time of their last use.
     order: BTreeMap<u64, K>,
@@ -22,19 +22,20 @@ struct State<K, T> {
 
 /// A cache that is limited by the number of its entries and by their bytes of memory.
 pub(crate) struct Cache<K, T> {
-    state: Mutex<State<K, T>>,
+    state: Mutex<CacheState<K, T>>,
     bytes_max: usize,
     entries_max: usize,
 }
 
 impl<K: Clone + Ord, T> Cache<K, T> {
     pub(crate) fn new(bytes_max: usize, entries_max: usize) -> Cache<K, T> {
-        let state = State { kept: BTreeMap::new(), order: BTreeMap::new(), bytes: 0, clock: 0 };
+        let state =
+            CacheState { kept: BTreeMap::new(), order: BTreeMap::new(), bytes: 0, clock: 0 };
         Cache { state: Mutex::new(state), bytes_max, entries_max }
     }
 
     pub(crate) fn get(&self, key: &K) -> Option<Arc<T>> {
-        let State { kept, order, clock, .. } = &mut *self.state.lock();
+        let CacheState { kept, order, clock, .. } = &mut *self.state.lock();
         let kept = kept.get_mut(key)?;
         *clock += 1;
         let key = order.remove(&std::mem::replace(&mut kept.used, *clock))?;
@@ -81,7 +82,7 @@ impl<K: Clone + Ord, T> Cache<K, T> {
     }
 }
 
-impl<K: Ord, T> State<K, T> {
+impl<K: Ord, T> CacheState<K, T> {
     fn remove(&mut self, key: &K) {
         if let Some(gone) = self.kept.remove(key) {
             self.order.remove(&gone.used);

@@ -41,7 +41,7 @@ type ReadFilter = Box<dyn Fn(&mut Vec<Arc<BlockMeta>>) + Send + Sync>;
 
 /// The blocks of the directory.
 #[derive(Default)]
-struct State {
+struct BlocksState {
     metas: Metas,
     damaged: DamagedBlocks,
     /// Name of the bucket that has the block.
@@ -57,7 +57,7 @@ pub struct LocalBlocks {
     files: Arc<dyn Files>,
     dir: PathBuf,
     options: ReadOptions,
-    state: Mutex<State>,
+    state: Mutex<BlocksState>,
     open: Cache<Ulid, Block>,
     selections: Option<Arc<SelectionCache>>,
     read_filter: OnceLock<ReadFilter>,
@@ -81,7 +81,7 @@ impl LocalBlocks {
     ) -> Result<LocalBlocks, StorageError> {
         let failed = StorageError::failed("open the blocks in", dir.display());
         files.create_dir_durable(dir).map_err(&failed)?;
-        let mut state = State::default();
+        let mut state = BlocksState::default();
         for entry in files.list(dir).map_err(&failed)? {
             if is_leftover(&entry.name) {
                 tracing::info!(directory = entry.name, "removing what an earlier run left");
@@ -455,7 +455,7 @@ impl LocalBlocks {
     }
 }
 
-impl State {
+impl BlocksState {
     fn add_missing(&mut self, ulid: Ulid, times: BlockTimes) {
         let (min_time, max_time) = times;
         let why = match min_time {

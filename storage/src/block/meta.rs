@@ -93,16 +93,11 @@ pub struct BlockMeta {
 pub struct BlockStats {
     /// Samples of all kinds.
     pub num_samples: u64,
-    /// Float samples.
     pub num_float_samples: u64,
-    /// Histogram samples.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_histogram_samples: u64,
-    /// Series.
     pub num_series: u64,
-    /// Chunks.
     pub num_chunks: u64,
-    /// Tombstones.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_tombstones: u64,
 }
@@ -154,7 +149,6 @@ pub struct Downsample {
     pub resolution: i64,
 }
 
-/// A file of a block.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockFile {
     /// Path below the block's directory, with `/`.

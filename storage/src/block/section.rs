@@ -12,7 +12,6 @@ use super::format::{Fields, Origin, check_crc, checked_bytes};
 use super::source::Source;
 use crate::StorageError;
 
-/// Entries of a group.
 pub(super) const GROUP_ENTRIES: u32 = 32;
 /// Bytes that a scan reads at once.
 const SCAN_BYTES: u64 = 4 << 20;

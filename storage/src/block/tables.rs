@@ -94,7 +94,6 @@ impl PostingsTable {
         self.names.iter().map(String::as_str).filter(|name| !name.is_empty())
     }
 
-    /// All groups.
     pub(super) fn groups(&self) -> Range<usize> {
         0..self.groups.len()
     }

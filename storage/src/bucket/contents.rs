@@ -56,7 +56,6 @@ pub async fn list_blocks(bucket: &Bucket) -> Result<Vec<StoredBlock>, StorageErr
 /// What is in a block.
 #[derive(Debug)]
 pub struct Inspected {
-    /// Its meta.
     pub meta: BlockMeta,
     /// Its files with their sizes.
     pub files: BTreeMap<String, u64>,

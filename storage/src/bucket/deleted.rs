@@ -24,7 +24,6 @@ pub struct DeletedTenants(pub BTreeMap<TenantName, Option<i64>>);
 pub struct DeletedBlock {
     /// The block.
     pub ulid: Ulid,
-    /// Its tenant.
     pub tenant: TenantName,
     /// Whether it has samples of others. Then it may be removed only if the bucket is owned.
     pub is_foreign: bool,

@@ -105,7 +105,6 @@ impl BucketIndex {
         self.state.lock().deleted.clone()
     }
 
-    /// The bucket.
     pub fn bucket(&self) -> &Bucket {
         &self.bucket
     }

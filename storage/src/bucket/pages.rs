@@ -64,7 +64,7 @@ struct Page {
 }
 
 #[derive(Default)]
-struct State {
+struct PagesState {
     pages: BTreeMap<PageKey, Page>,
     /// Pages by the time of their last use.
     by_use: BTreeMap<u64, PageKey>,
@@ -78,7 +78,7 @@ struct State {
 pub(crate) struct Pages {
     store: Arc<LimitStore<Arc<dyn ObjectStore>>>,
     bytes_max: usize,
-    state: Mutex<State>,
+    state: Mutex<PagesState>,
     disk: Option<Arc<DiskPages>>,
     /// Without it, a read waits until the store gives up.
     silence: Option<Arc<Silence>>,
@@ -94,7 +94,7 @@ pub(crate) struct PagedFile {
 }
 
 /// A part of a wanted range that lies in one page.
-struct Part {
+struct PagePart {
     /// Index of the wanted range.
     at: usize,
     range: Range<u64>,
@@ -183,7 +183,7 @@ impl Pages {
     }
 }
 
-impl State {
+impl PagesState {
     /// The page, which counts as used now.
     fn page(&mut self, key: PageKey) -> &mut Page {
         self.clock += 1;
@@ -245,7 +245,7 @@ impl PagedFile {
         });
         let mut pages = stream::iter(pages).buffer_unordered(PAGES_AT_ONCE);
         while let Some((parts, slots)) = pages.try_next().await? {
-            for Part { at, range } in parts {
+            for PagePart { at, range } in parts {
                 let start = ranges[at].start;
                 for slot in slots_of(&range) {
                     let bytes = &slots[&slot];
@@ -262,7 +262,11 @@ impl PagedFile {
     }
 
     /// The slots of a page that these parts lie in.
-    async fn slots(&self, page: u64, parts: &[Part]) -> Result<BTreeMap<u64, Bytes>, StorageError> {
+    async fn slots(
+        &self,
+        page: u64,
+        parts: &[PagePart],
+    ) -> Result<BTreeMap<u64, Bytes>, StorageError> {
         let needed: BTreeSet<u64> = parts.iter().flat_map(|part| slots_of(&part.range)).collect();
         let key = (self.ulid, self.number, page);
         let mut there = BTreeMap::new();
@@ -351,14 +355,14 @@ impl PagedFile {
 }
 
 /// Cuts ranges at the ends of pages.
-fn by_page(ranges: &[Range<u64>]) -> BTreeMap<u64, Vec<Part>> {
-    let mut pages: BTreeMap<u64, Vec<Part>> = BTreeMap::new();
+fn by_page(ranges: &[Range<u64>]) -> BTreeMap<u64, Vec<PagePart>> {
+    let mut pages: BTreeMap<u64, Vec<PagePart>> = BTreeMap::new();
     for (at, range) in ranges.iter().enumerate() {
         let mut start = range.start;
         while start < range.end {
             let page = start / PAGE_BYTES;
             let end = range.end.min((page + 1) * PAGE_BYTES);
-            pages.entry(page).or_default().push(Part { at, range: start..end });
+            pages.entry(page).or_default().push(PagePart { at, range: start..end });
             start = end;
         }
     }

@@ -93,7 +93,6 @@ impl Readable {
     }
 }
 
-/// See the module.
 #[derive(Default)]
 pub(super) struct ReadableBlocks {
     /// How these blocks are read.

@@ -64,7 +64,7 @@ struct Root {
 }
 
 /// A part that this node has saved or loaded.
-struct Part {
+struct ListPart {
     key: ListKey,
     blocks: Vec<Arc<ListedBlock>>,
 }
@@ -77,7 +77,7 @@ struct Last {
     indexed: BTreeSet<Ulid>,
     vanished: Vanished,
     arrivals: Arrivals,
-    parts: Vec<Arc<Part>>,
+    parts: Vec<Arc<ListPart>>,
 }
 
 /// The lists that a cluster has saved.
@@ -185,7 +185,7 @@ impl SavedLists {
             }
             let (key, bytes) = self.write(draw(), encode(&blocks)?).await?;
             written.push((key.ulid, bytes));
-            parts.push(Arc::new(Part { key, blocks }));
+            parts.push(Arc::new(ListPart { key, blocks }));
         }
         let is_same = written.is_empty()
             && parts.len() == last.parts.len()
@@ -274,8 +274,8 @@ impl SavedLists {
     async fn part(
         &self,
         key: ListKey,
-        known: Option<Arc<Part>>,
-    ) -> Result<(Arc<Part>, Option<Bytes>), StorageError> {
+        known: Option<Arc<ListPart>>,
+    ) -> Result<(Arc<ListPart>, Option<Bytes>), StorageError> {
         if let Some(part) = known {
             return Ok((part, None));
         }
@@ -286,7 +286,7 @@ impl SavedLists {
         let decoded =
             self.copies.blocking.run(move || decode(path.as_ref(), &encoded, &labels)).await;
         let blocks = decoded.ok_or_else(|| StorageError::Invalid("no thread".to_owned()))??;
-        Ok((Arc::new(Part { key, blocks }), is_new.then_some(bytes)))
+        Ok((Arc::new(ListPart { key, blocks }), is_new.then_some(bytes)))
     }
 
     /// Deletes objects that no list has named for a day, and notices if the last list is lost.

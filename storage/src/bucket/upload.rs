@@ -28,7 +28,6 @@ pub const DELETION_MARK_FILE: &str = "deletion-mark.json";
 pub struct Uploaded {
     /// Objects that were written.
     pub objects: usize,
-    /// Their bytes.
     pub bytes: u64,
     /// Objects that an earlier attempt had written.
     pub objects_there: usize,

@@ -22,7 +22,6 @@ const CACHE_BYTES: usize = 64 << 20;
 /// What is wrong with a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The block.
     pub block: Ulid,
     /// What is wrong.
     pub what: String,

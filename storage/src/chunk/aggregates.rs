@@ -20,7 +20,6 @@ pub const ENCODING_AGGREGATES: u8 = 0xff;
 pub struct Aggregates<'a> {
     /// Number of raw samples.
     pub count: Option<ChunkView<'a>>,
-    /// Their sum.
     pub sum: Option<ChunkView<'a>>,
     /// The least of them.
     pub min: Option<ChunkView<'a>>,

@@ -283,7 +283,6 @@ impl<'a> BitReader<'a> {
         Ok(if is_negative { raw as i64 - (1 << width) } else { raw as i64 })
     }
 
-    /// Takes a float.
     pub(super) fn take_float(&mut self) -> Result<f64, Ended> {
         self.take_long(64).map(f64::from_bits)
     }

@@ -15,7 +15,6 @@ use crate::series::Chunk;
 /// The value of a sample. A stale marker is a float, also in a chunk of histograms.
 #[derive(Clone, Debug)]
 pub enum Value {
-    /// A float.
     Float(f64),
     /// A native histogram.
     Histogram(Arc<FloatHistogram>),

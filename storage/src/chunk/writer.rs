@@ -6,7 +6,6 @@ use proto::is_stale;
 use super::{HistogramEncoder, Value, XorEncoder};
 use crate::series::{Chunk, ENCODING_XOR};
 
-/// Samples of a chunk.
 pub(super) const CHUNK_SAMPLES_MAX: usize = 120;
 
 /// Makes chunks of the encodings 1 to 3. A chunk ends when it is full, when the kind of its samples

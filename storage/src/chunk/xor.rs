@@ -35,7 +35,6 @@ pub struct XorState {
     pub last_ms: i64,
     /// Difference of the last two timestamps, modulo 2^64.
     pub last_delta: u64,
-    /// Bits of the last value.
     pub last_value_bits: u64,
     /// Leading zeros of the window in use; 255 when there is none.
     pub leading: u8,

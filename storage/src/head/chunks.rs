@@ -82,7 +82,6 @@ fn samples_max(hot: &Hot) -> u8 {
 /// The frame whose samples are being applied.
 #[derive(Clone, Copy, Debug)]
 pub struct AppliedFrame {
-    /// Its journal position.
     pub position: journal::Position,
     /// Cluster time when it was staged, as far as known.
     pub now_ms: i64,

@@ -72,7 +72,6 @@ pub enum Frame<'a> {
     CheckpointSeries(Vec<SavedSeries>),
     /// The same in fewer bytes, and with their spilled chunks.
     PackedSeries(&'a [u8]),
-    /// Ends the checkpoint.
     CheckpointEnd(ClosedWindows),
 }
 

@@ -87,7 +87,7 @@ impl Index {
         let mut tested = tested.each(symbols);
         let plans = matchers.iter().map(|matcher| self.plan(matcher, symbols, &mut tested));
         let (mut including, excluding): (Vec<_>, Vec<_>) = plans.partition(|plan| plan.include);
-        including.sort_by_key(Plan::size);
+        including.sort_by_key(LookupPlan::size);
         let mut slots = Vec::new();
         let mut rest = including.iter();
         match rest.next() {
@@ -110,13 +110,13 @@ impl Index {
         matcher: &Matcher,
         symbols: &Symbols,
         tested: &mut std::slice::IterMut<'_, Tested>,
-    ) -> Plan<'_> {
+    ) -> LookupPlan<'_> {
         let include = !matcher.matches_empty();
         let lists = match matcher.set_matches() {
             Some(values) if include => self.lists_of_values(matcher.name(), &values, symbols),
             _ => self.lists_by_test(matcher, symbols, tested.next()),
         };
-        Plan { include, lists }
+        LookupPlan { include, lists }
     }
 
     fn lists_of_values(&self, name: &str, values: &[&str], symbols: &Symbols) -> Vec<&Postings> {
@@ -144,12 +144,12 @@ impl Index {
 }
 
 /// A matcher includes or excludes the union of these lists.
-struct Plan<'a> {
+struct LookupPlan<'a> {
     include: bool,
     lists: Vec<&'a Postings>,
 }
 
-impl Plan<'_> {
+impl LookupPlan<'_> {
     fn size(&self) -> usize {
         self.lists.iter().map(|list| list.len()).sum()
     }

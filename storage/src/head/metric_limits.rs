@@ -72,7 +72,6 @@ impl MetricLimit {
 /// Why a series in [`super::Appended::over_quota`] was refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MetricRefusal {
-    /// The limit.
     pub limit: MetricLimit,
     /// The position, among the labels of the series, of the one that causes the growth.
     pub label: Option<u8>,
@@ -88,7 +87,6 @@ impl MetricRefusal {
 /// A metric whose new series were refused in the last minutes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitedMetric {
-    /// Its tenant.
     pub tenant: TenantName,
     /// Its name.
     pub metric: String,

@@ -46,7 +46,6 @@ pub const METADATA_BYTES_MAX: usize = 8 << 20;
 pub const METADATA_FAMILY_BYTES_MAX: usize = 1 << 10;
 /// Bytes of a help text.
 pub const METADATA_HELP_BYTES_MAX: usize = 4 << 10;
-/// Bytes of a unit.
 pub const METADATA_UNIT_BYTES_MAX: usize = 256;
 
 /// Settings of a head.
@@ -107,7 +106,6 @@ pub type ReplayProgress = Arc<Progress>;
 /// ended.
 pub type Spread = fn(helpers: usize, help: &(dyn Fn() + Sync), lead: &mut dyn FnMut());
 
-/// The threads of a replay.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplayThreads {
     pub(super) count: usize,

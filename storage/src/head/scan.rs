@@ -20,9 +20,7 @@ pub struct ScanPosition {
 /// A series as a walk sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct ScannedSeries<'a> {
-    /// Its tenant.
     pub tenant: &'a TenantName,
-    /// Its id.
     pub id: SeriesId,
     /// Its labels, each in its canonical encoding.
     pub pairs: &'a [&'a [u8]],

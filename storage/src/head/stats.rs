@@ -9,7 +9,6 @@ use super::Head;
 /// Series and samples of a tenant in the head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantStats {
-    /// The tenant.
     pub tenant: TenantName,
     /// Series in memory.
     pub series: u64,

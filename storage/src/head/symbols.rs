@@ -48,7 +48,6 @@ pub struct Symbols {
     names: BTreeMap<Arc<str>, NameId>,
     name_list: Vec<Name>,
     names_free: Vec<NameId>,
-    /// Bytes of all names.
     name_bytes: u64,
     freed: u64,
 }
@@ -175,7 +174,6 @@ impl Symbols {
         self.name_list[id as usize].pairs as usize
     }
 
-    /// Text of a name.
     pub fn name_text(&self, id: NameId) -> &Arc<str> {
         &self.name_list[id as usize].text
     }

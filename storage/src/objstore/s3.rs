@@ -37,7 +37,6 @@ pub struct S3Config {
     pub region: String,
     /// Key id. If it is empty, the credentials come from the environment.
     pub access_key: String,
-    /// Key.
     pub secret_key: Secret,
     /// Token of temporary credentials.
     pub session_token: Secret,

@@ -14,10 +14,10 @@ const REPORTED_FOR: Duration = Duration::from_secs(30);
 
 /// The reads of one bucket. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reads(Arc<Mutex<State>>);
+pub(super) struct Reads(Arc<Mutex<TroubleState>>);
 
 #[derive(Debug, Default)]
-struct State {
+struct TroubleState {
     count: u64,
     /// When each of those under way began, the oldest first.
     running: BTreeMap<u64, Instant>,

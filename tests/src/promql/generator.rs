@@ -72,7 +72,6 @@ impl Generator {
         Generator { is_latest: true, ..Generator::new(seed, base_ms) }
     }
 
-    /// A question.
     pub fn question(&mut self) -> Question {
         if self.random.one_in(20) {
             return self.ordered();

@@ -23,8 +23,8 @@ fn a_limit_is_divided_by_need_and_a_share_grows_only_by_what_is_free() {
         (100, 1, vec![(100, 100, 100)], vec![100], true),
     ];
     for (limit, copies, parts, expected, is_used_up) in table {
-        let parts = parts.into_iter().map(|(used, wanted, held)| Part { used, wanted, held });
-        let parts: Vec<Part> = parts.collect();
+        let parts = parts.into_iter().map(|(used, wanted, held)| LimitShare { used, wanted, held });
+        let parts: Vec<LimitShare> = parts.collect();
         let shares = divide(limit, copies, 0, &parts);
         let amounts: Vec<u64> = shares.iter().map(|share| share.amount).collect();
         assert_eq!(amounts, expected, "{limit} for {parts:?}");

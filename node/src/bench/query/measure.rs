@@ -26,7 +26,6 @@ pub(super) struct Api {
 /// The size of an answer, and a sum to compare it by.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Shape {
-    /// Series.
     pub series: u64,
     /// Points of all series.
     pub points: u64,
@@ -37,9 +36,7 @@ pub(super) struct Shape {
 /// The part of the data that a server shows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Held {
-    /// Series.
     pub series: u64,
-    /// Samples.
     pub samples: u64,
 }
 

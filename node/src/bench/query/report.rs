@@ -28,7 +28,6 @@ pub(super) struct Measured {
     pub memory_bytes: u64,
     /// Series of the answer.
     pub series: u64,
-    /// Its points.
     pub points: u64,
     /// Sum of its finite values.
     pub sum: f64,
@@ -39,7 +38,6 @@ pub(super) struct Measured {
 /// All queries at one server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Report {
-    /// The server.
     pub server: String,
     /// End of data and queries, Unix seconds: `--end` of further runs over the same data.
     pub end_seconds: i64,

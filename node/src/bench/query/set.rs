@@ -65,7 +65,6 @@ const WIDE: [(&str, &str); 8] = [
     ("wide_absent", "absent(bench_wide_total)"),
 ];
 
-/// All queries.
 pub(super) fn queries(data: &Data) -> Vec<Query> {
     let end_ms = data.end_ms + PHASE_MS;
     let narrow = NARROW.iter().map(|query| (query, data.range_ms));

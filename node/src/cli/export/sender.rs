@@ -21,7 +21,7 @@ use super::losses::{Kind, Losses};
 use super::receiver::HttpReceiver;
 use super::silent::SilentLimits;
 use super::sink::{Fit, LENGTH_MS_MAX, note_deltas};
-use super::state::{Piece, State, StateFile, Totals};
+use super::state::{ExportState, Piece, StateFile, Totals};
 use super::watch::{Lost, Span};
 use crate::cli::CliError;
 use crate::cli::progress::Bar;
@@ -186,7 +186,7 @@ impl Sender {
         &mut self,
         frames: &mut Frames,
         fit: Fit,
-        state: &mut State,
+        state: &mut ExportState,
         file: &StateFile,
         bar: &Bar,
     ) -> Result<(), String> {
@@ -228,7 +228,7 @@ impl Sender {
     async fn send_round(
         &mut self,
         round: Round,
-        state: &mut State,
+        state: &mut ExportState,
         file: &StateFile,
         bar: &Bar,
     ) -> Result<(), String> {
@@ -294,7 +294,7 @@ impl Sender {
         &mut self,
         settled: &[&(Run<'_>, Fate)],
         stops: &[&Stop<'_>],
-        state: &mut State,
+        state: &mut ExportState,
     ) {
         for (run, _) in settled {
             let Some((last_ms, _)) = run.samples.last() else { continue };
@@ -332,7 +332,7 @@ impl Sender {
     }
 
     /// Reads the receiver's limits and losses from its metrics. Returns whether it shows losses.
-    async fn look(&mut self, state: &mut State) -> bool {
+    async fn look(&mut self, state: &mut ExportState) -> bool {
         let metrics = self.delivery.receiver.metrics().await;
         self.looked_at = Some(Instant::now());
         if metrics.is_some() || !self.has_limits {
@@ -352,7 +352,7 @@ impl Sender {
         of_storage.inspect(|metrics| self.account_for(metrics, state)).is_some()
     }
 
-    fn account_for(&self, metrics: &str, state: &mut State) {
+    fn account_for(&self, metrics: &str, state: &mut ExportState) {
         let Lost { in_crash, over_series_limit } = state.watch.observe(metrics, (self.now_ms)());
         let dropped = Span { samples: over_series_limit, ..span_of([]) };
         let totals = &mut state.totals;
@@ -365,7 +365,7 @@ impl Sender {
     }
 
     /// Waits until VictoriaMetrics has the last rounds on disk. Returns `false` if it is down.
-    pub(super) async fn await_flush(&mut self, state: &mut State, bar: &Bar) -> bool {
+    pub(super) async fn await_flush(&mut self, state: &mut ExportState, bar: &Bar) -> bool {
         while let Some(safe_at_ms) = state.watch.safe_at_ms() {
             bar.show_wait(state.done(), "waiting until VictoriaMetrics has the samples on disk");
             let left_ms = u64::try_from(safe_at_ms - (self.now_ms)()).unwrap_or(0);
@@ -377,7 +377,7 @@ impl Sender {
         true
     }
 
-    pub(super) async fn finish(&mut self, state: &mut State, bar: &Bar) {
+    pub(super) async fn finish(&mut self, state: &mut ExportState, bar: &Bar) {
         if !self.await_flush(state, bar).await {
             self.account_for("", state);
         }

@@ -19,7 +19,7 @@ use ulid::Ulid;
 
 use super::frames::Frames;
 use super::sender::Sender;
-use super::state::{State, StateFile, Totals};
+use super::state::{ExportState, StateFile, Totals};
 use crate::backfill::HOUR_MS;
 use crate::cli::progress::Bar;
 use crate::cli::remote::url_of;
@@ -192,7 +192,7 @@ impl Sink {
     pub(super) fn open(
         target: Target,
         arguments: &ArgMatches,
-        state: &State,
+        state: &ExportState,
         now_ms: fn() -> i64,
     ) -> Result<Sink, CliError> {
         let mut fit = Fit {
@@ -246,7 +246,7 @@ impl Sink {
     pub(super) async fn write(
         &mut self,
         body: Bytes,
-        state: &mut State,
+        state: &mut ExportState,
         file: &StateFile,
         bar: &Bar,
     ) -> Result<(), String> {
@@ -269,7 +269,11 @@ impl Sink {
         }
     }
 
-    pub(super) async fn finish(&mut self, state: &mut State, bar: &Bar) -> Result<(), String> {
+    pub(super) async fn finish(
+        &mut self,
+        state: &mut ExportState,
+        bar: &Bar,
+    ) -> Result<(), String> {
         // Only a complete text has this end.
         const END: &[u8] = b"# EOF\n";
         let written = match self {
@@ -294,7 +298,7 @@ fn cut_to(path: &Path, bytes: u64) -> io::Result<File> {
 }
 
 /// A later run gives its first block the same name, and so finds what it has to replace.
-fn ulid_of(state: &State, block: u64) -> Ulid {
+fn ulid_of(state: &ExportState, block: u64) -> Ulid {
     let hash = SeriesId::of(&state.began_ms.to_le_bytes(), block);
     Ulid::from_parts(state.began_ms.unsigned_abs(), hash.0)
 }
@@ -306,7 +310,7 @@ pub(super) fn note_deltas(labels: &Labels, totals: &mut Totals) {
 fn write_block(
     dir: &Path,
     frames: &mut Frames,
-    state: &mut State,
+    state: &mut ExportState,
     bar: &Bar,
 ) -> Result<(), String> {
     let text = |error: StorageError| error.to_string();

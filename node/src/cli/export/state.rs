@@ -19,7 +19,7 @@ use crate::cli::progress::Bar;
 const GROW_BELOW_BYTES: usize = 16 << 20;
 /// A single metric is not divided further.
 const LENGTH_MS_MIN: i64 = 1_000;
-/// A greater [`State::unconfirmed`] is from 0.6, which saved the checksum of one request there.
+/// A greater [`ExportState::unconfirmed`] is from 0.6, which saved the checksum of one request there.
 const UNCONFIRMED_MAX: u64 = 1 << 32;
 const REQUEST_SAMPLES_OF_0_6: u64 = 20_000;
 
@@ -84,7 +84,7 @@ impl Totals {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct State {
+pub(super) struct ExportState {
     request: Vec<String>,
     pub began_ms: i64,
     times: Range<i64>,
@@ -102,14 +102,14 @@ pub(super) struct State {
     pub is_finished: bool,
 }
 
-impl State {
+impl ExportState {
     pub(super) fn new(
         request: Vec<String>,
         times: Range<i64>,
         lengths_ms: RangeInclusive<i64>,
         began_ms: i64,
-    ) -> State {
-        State {
+    ) -> ExportState {
+        ExportState {
             request,
             began_ms,
             next_ms: times.start,
@@ -140,7 +140,7 @@ impl State {
         (self.pending.is_empty() && !rest.is_empty()).then_some(rest)
     }
 
-    /// For [`State::rest`], if it has no samples before a time, or none at all.
+    /// For [`ExportState::rest`], if it has no samples before a time, or none at all.
     pub(super) fn skip_to(&mut self, time_ms: Option<i64>) {
         self.next_ms = time_ms.unwrap_or(self.times.end);
     }
@@ -269,7 +269,7 @@ impl StateFile {
         self.0.is_some()
     }
 
-    pub(super) fn load(&self, request: &[String]) -> Result<Option<State>, CliError> {
+    pub(super) fn load(&self, request: &[String]) -> Result<Option<ExportState>, CliError> {
         // All URLs share a tenant's default state file.
         const ELSEWHERE: &str = "export to another path, or to a URL with another --state-file";
         let Some((path, _)) = &self.0 else { return Ok(None) };
@@ -293,7 +293,7 @@ impl StateFile {
         Err(CliError::Failed(format!("{}: {why}", path.display())))
     }
 
-    pub(super) fn save(&self, state: &State) -> Result<(), CliError> {
+    pub(super) fn save(&self, state: &ExportState) -> Result<(), CliError> {
         let Some((path, _)) = &self.0 else { return Ok(()) };
         let new = path.with_added_extension("new");
         let saved = File::create(&new).and_then(|mut file| {
@@ -305,8 +305,8 @@ impl StateFile {
     }
 }
 
-fn parse(bytes: &[u8]) -> serde_json::Result<State> {
-    let mut state: State = serde_json::from_slice(bytes)?;
+fn parse(bytes: &[u8]) -> serde_json::Result<ExportState> {
+    let mut state: ExportState = serde_json::from_slice(bytes)?;
     if state.unconfirmed > Some(UNCONFIRMED_MAX) {
         state.unconfirmed = Some(REQUEST_SAMPLES_OF_0_6);
     }
@@ -341,7 +341,7 @@ mod tests {
         ) {
             let names = ["a", "b", "c"].map(str::to_owned).to_vec();
             let times = start_ms..start_ms + length_ms;
-            let mut state = State::new(Vec::new(), times.clone(), 8_000..=64_000, 0);
+            let mut state = ExportState::new(Vec::new(), times.clone(), 8_000..=64_000, 0);
             let mut reached = BTreeMap::from_iter(names.iter().map(|it| (it.clone(), start_ms)));
             while let Some(piece) = state.next() {
                 state = serde_json::from_slice(&serde_json::to_vec(&state).unwrap()).unwrap();

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream, StreamExt, TryStreamExt};
 use storage::import::Exporter;
 
-use self::part::{LABELS, Part};
+use self::part::{ExportPart, LABELS};
 use crate::cli::admin::ApiResponse;
 use crate::cli::grid::printable;
 use crate::cli::remote::{Body, Failure, Remote};
@@ -29,7 +29,7 @@ pub(super) struct Server {
     selectors: Vec<String>,
     name: String,
     /// Each is a request of its own. Later days begin with the parts of earlier ones.
-    parts: RefCell<Vec<Part>>,
+    parts: RefCell<Vec<ExportPart>>,
 }
 
 impl Server {
@@ -41,7 +41,7 @@ impl Server {
         let all = ALL_SERIES.map(str::to_owned);
         let selectors = if selectors.is_empty() { &all[..] } else { selectors }.to_vec();
         let name = format!("{}/export {:?} {selectors:?}", api.name(), api.url().query());
-        Server { api, selectors, name, parts: RefCell::new(vec![Part::default()]) }
+        Server { api, selectors, name, parts: RefCell::new(vec![ExportPart::default()]) }
     }
 
     /// The response for a part, which is halved until the server accepts it. `None` after the last.
@@ -70,7 +70,11 @@ impl Server {
         }
     }
 
-    async fn halves(&self, part: &Part, times: &Range<i64>) -> Result<Option<[Part; 2]>, Failure> {
+    async fn halves(
+        &self,
+        part: &ExportPart,
+        times: &Range<i64>,
+    ) -> Result<Option<[ExportPart; 2]>, Failure> {
         for (at, label) in LABELS.iter().enumerate() {
             // With a selector, the list would have limits of its own.
             let values = list(&self.api.below(&format!("label/{label}/values")), times).await?;

@@ -11,7 +11,7 @@ use crate::cli::arguments::{asks_a_node, example};
 use crate::cli::grid::{Grid, printable};
 
 #[derive(Deserialize)]
-struct Answer {
+struct RulesResponse {
     data: Data,
     #[serde(default)]
     warnings: Vec<String>,
@@ -63,7 +63,7 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     question.ask(table)
 }
 
-fn table(answer: &Answer) -> String {
+fn table(answer: &RulesResponse) -> String {
     let mut grid =
         Grid::new(&["TENANT", "GROUP", "RULES", "FIRING", "EVALUATOR", "LAST", "NAMESPACE"]);
     let mut remarks = answer.warnings.clone();

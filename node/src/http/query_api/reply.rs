@@ -217,7 +217,6 @@ pub fn end_success(warnings: &[String], infos: &[String], mut bytes: Vec<u8>) ->
     Body { bytes, head: Head { has_warnings: !warnings.is_empty(), is_incomplete: false } }
 }
 
-/// A body of JSON.
 pub fn json_body(body: Body) -> HttpResponse {
     success(body.head).body(body.bytes)
 }

@@ -71,7 +71,6 @@ pub struct TimeRange {
 }
 
 impl TimeRange {
-    /// All times.
     pub const ALWAYS: TimeRange = TimeRange { start_ms: i64::MIN, end_ms: i64::MAX };
     /// For metadata, which has no time and is in no block.
     pub const TIMELESS: TimeRange = TimeRange { start_ms: i64::MAX, end_ms: i64::MAX };
@@ -167,7 +166,6 @@ impl BucketShare {
 /// Metadata of one metric family of one tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FamilyMetadata {
-    /// The tenant.
     pub tenant: TenantName,
     /// The family's name, type, help and unit.
     pub entry: MetadataEntry,

@@ -13,7 +13,6 @@ use super::TimeRange;
 /// One hashring and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingReplicas {
-    /// Its name.
     pub name: String,
     /// The minimum number of copies of an acknowledged write (W).
     pub ack_copies: usize,
@@ -44,12 +43,10 @@ impl RingReplicas {
 /// The cluster as a read needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadView {
-    /// This node.
     pub own: NodeId,
     /// Whether this node has a lease. Without one it may not know all replicas, so no result is
     /// complete.
     pub is_lease_valid: bool,
-    /// All rings.
     pub rings: Vec<RingReplicas>,
     /// The nodes that the leader believes to be alive.
     pub live: BTreeSet<NodeId>,

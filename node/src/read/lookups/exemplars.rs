@@ -17,7 +17,6 @@ use crate::read::select::{MergedRead, Pipeline, SampleUse};
 /// Memory of an exemplar in an answer and in its text, beside labels.
 const EXEMPLAR_BYTES: usize = 192;
 
-/// A series and its exemplars.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesExemplars {
     /// The labels that answers show.

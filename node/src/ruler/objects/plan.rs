@@ -86,7 +86,7 @@ impl Change {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Plan {
+pub(super) struct ObjectChanges {
     pub changes: Vec<Change>,
     pub refusals: Refusals,
 }
@@ -97,8 +97,8 @@ pub(super) fn plan(
     objects: &Objects,
     refused: &Refusals,
     limits_of: &dyn Fn(&TenantName) -> RuleLimits,
-) -> Plan {
-    let mut plan = Plan { changes: removals(state, objects), refusals: Refusals::new() };
+) -> ObjectChanges {
+    let mut plan = ObjectChanges { changes: removals(state, objects), refusals: Refusals::new() };
     let tenants = state.rules.tenants.iter();
     let mut counts: BTreeMap<String, usize> =
         tenants.map(|(name, all)| (name.clone(), all.values().map(BTreeMap::len).sum())).collect();
@@ -226,7 +226,7 @@ mod tests {
         state
     }
 
-    fn outline(plan: &Plan) -> String {
+    fn outline(plan: &ObjectChanges) -> String {
         let commands = plan.changes.iter().flat_map(|change| change.commands(0));
         let commands = commands.map(|command| match command {
             Command::SetRuleGroup { key, .. } => format!("+{}", key.name),

@@ -21,7 +21,7 @@ pub(super) const PAUSE: Duration = Duration::from_secs(5);
 pub(super) const REFRESH_EVERY: Duration = Duration::from_secs(60);
 
 #[derive(Debug, Default)]
-struct State {
+struct KeyringState {
     keys: Arc<KeySet>,
     endpoints: Option<Arc<Endpoints>>,
     /// When the last finished attempt began.
@@ -33,7 +33,7 @@ struct State {
 /// The keys of one issuer. They outlast reloads of the users file.
 #[derive(Debug, Default)]
 pub(super) struct Keyring {
-    state: watch::Sender<State>,
+    state: watch::Sender<KeyringState>,
     is_wanted: Notify,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct KeyFile {
 
 impl Keyring {
     pub(super) fn of(keys: KeySet) -> Keyring {
-        let state = State { keys: Arc::new(keys), ..State::default() };
+        let state = KeyringState { keys: Arc::new(keys), ..KeyringState::default() };
         Keyring { state: watch::Sender::new(state), is_wanted: Notify::new() }
     }
 

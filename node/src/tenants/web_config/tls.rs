@@ -19,7 +19,6 @@ pub enum ClientAuth {
     RequireAndVerifyClientCert,
 }
 
-/// A version of TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "UPPERCASE")]
 pub enum TlsVersion {
@@ -37,7 +36,6 @@ pub struct TlsFiles {
     pub cert_file: PathBuf,
     /// Its key; empty if the file itself has it.
     pub key_file: PathBuf,
-    /// The CA of the clients.
     pub client_ca_file: Option<PathBuf>,
     /// Whether clients show certificates that are verified.
     pub client_auth_type: ClientAuth,

@@ -174,7 +174,6 @@ impl<'a> SeriesWriter<'a> {
         self.request.histograms.push(series, time_ms, histogram);
     }
 
-    /// Rejects a histogram.
     #[cold]
     pub fn reject_histogram(&mut self, invalid: &InvalidHistogram) {
         if self.over_limit.is_some() || self.skipped.is_some() {

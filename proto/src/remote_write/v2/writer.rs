@@ -15,7 +15,6 @@ pub struct Series<'a> {
     pub samples: &'a [(Times, f64)],
     /// Its native histograms.
     pub histograms: &'a [(Times, FlatHistogram)],
-    /// Its exemplars.
     pub exemplars: &'a [Exemplar],
     /// Its type, help and unit. The name of the family is not sent.
     pub metadata: Option<&'a MetadataEntry>,

@@ -94,17 +94,17 @@ pub(in crate::eval) struct Layout {
 /// A step whose range has a share of a downsampled value.
 struct Placed {
     step: usize,
-    parts: [Part; 3],
+    parts: [WindowPart; 3],
     factor: f64,
 }
 
 /// The changes that lead to some values, and how much of them belongs to a range.
-struct Part {
+struct WindowPart {
     values: Range<usize>,
     weight: f64,
 }
 
-impl Part {
+impl WindowPart {
     fn counts(&self) -> bool {
         self.weight > 0.0 && !self.values.is_empty()
     }
@@ -157,7 +157,7 @@ impl Series<'_> {
     }
 
     /// The parts of a range: up to its first value, between its values, and after its last one.
-    fn parts(&self, inside: &Range<usize>, times: &Range<i64>) -> [Part; 3] {
+    fn parts(&self, inside: &Range<usize>, times: &Range<i64>) -> [WindowPart; 3] {
         let Range { start, end } = *inside;
         let unsplit = if self.temporality == Temporality::Delta { 0.0 } else { 1.0 };
         let before = self.share_by(start, times.start).unwrap_or(unsplit);
@@ -166,9 +166,9 @@ impl Series<'_> {
         // Whole changes make one part, because each part of histograms costs a subtraction.
         let whole = if first < 1.0 { start + 1 } else { start };
         [
-            Part { values: start..whole, weight: first },
-            Part { values: whole..end, weight: 1.0 },
-            Part { values: end..end + 1, weight: last },
+            WindowPart { values: start..whole, weight: first },
+            WindowPart { values: whole..end, weight: 1.0 },
+            WindowPart { values: end..end + 1, weight: last },
         ]
     }
 
@@ -191,15 +191,18 @@ impl Series<'_> {
     }
 
     /// The weighted sum of the parts of floats without a reset.
-    fn plain_change(&self, parts: &[Part; 3]) -> Option<f64> {
+    fn plain_change(&self, parts: &[WindowPart; 3]) -> Option<f64> {
         let all = &self.columns.values;
-        parts.iter().filter(|part| part.counts()).fold(None, |sum, Part { values, weight }| {
-            Some(sum.unwrap_or(0.0) + (all[values.end - 1] - all[values.start - 1]) * weight)
-        })
+        parts.iter().filter(|part| part.counts()).fold(
+            None,
+            |sum, WindowPart { values, weight }| {
+                Some(sum.unwrap_or(0.0) + (all[values.end - 1] - all[values.start - 1]) * weight)
+            },
+        )
     }
 
     /// The weighted sum of the parts, times a factor.
-    fn change(&self, parts: &[Part; 3], factor: f64, notes: &mut NoteSet) -> Option<Value> {
+    fn change(&self, parts: &[WindowPart; 3], factor: f64, notes: &mut NoteSet) -> Option<Value> {
         let parts = parts.iter().filter(|part| part.counts());
         let all = parts.clone().next()?.values.start..parts.clone().next_back()?.values.end;
         if self.samples(&all).are_mixed(notes) {
@@ -207,7 +210,7 @@ impl Series<'_> {
         }
         let mut float = 0.0;
         let mut histogram = None;
-        for Part { values, weight } in parts {
+        for WindowPart { values, weight } in parts {
             let samples = self.samples(values);
             let change = match self.temporality {
                 Temporality::Cumulative => counters::increase(self.is_counter, &samples, notes),

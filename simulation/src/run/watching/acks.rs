@@ -18,7 +18,6 @@ use crate::world::store::Store;
 /// Time between two checks of acks that are not urgent, milliseconds.
 const LOOK_MS: i64 = 4_000;
 
-/// See the module.
 #[derive(Default)]
 pub struct AckWatch {
     looked_ms: i64,

@@ -140,7 +140,6 @@ fn writer_of(meta: &Bytes) -> Option<String> {
     Some(meta.extension()?.get("node")?.as_str()?.to_owned())
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct BlockWatch {
     looked_ms: i64,

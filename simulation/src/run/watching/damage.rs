@@ -6,7 +6,6 @@ use crate::fleet::Fleet;
 use crate::invariants::i19_removed_replicas::{DamageSeen, check_damage};
 use crate::violation::Violation;
 
-/// See the module.
 #[derive(Default)]
 pub struct DamageWatch {
     /// What was seen first of each host's process.

@@ -28,7 +28,6 @@ struct Freed {
     durable: Position,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct FullDiskWatch {
     /// Since when disks are full, by host.

@@ -28,7 +28,6 @@ struct SeenHead {
     damages: usize,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct HeadWatch {
     looked_ms: i64,

@@ -11,7 +11,6 @@ use crate::nemesis::Nemesis;
 use crate::run::SharedState;
 use crate::violation::Violation;
 
-/// See the module.
 #[derive(Default)]
 pub struct LeaseWatch {
     /// When each leading host last reached such majorities.

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use cluster::{ClusterState, EntryId, Hashring, Standing};
+use cluster::{ClusterState, EntryId, Hashring, LogPosition};
 use proto::ClusterId;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -21,7 +21,7 @@ const LOOK_MS: i64 = 4_000;
 /// The last observation of a node.
 struct Known {
     start: u64,
-    standing: Standing,
+    standing: LogPosition,
     state: Arc<ClusterState>,
     state_hash: u64,
     /// Hashes of its entries.
@@ -29,7 +29,6 @@ struct Known {
     seen: RaftSeen,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct RaftWatch {
     /// By host.
@@ -173,7 +172,7 @@ impl RaftWatch {
 
 impl Known {
     /// Observes a node.
-    fn of(host: &Host, running: &Running, standing: Standing, before: Option<Known>) -> Known {
+    fn of(host: &Host, running: &Running, standing: LogPosition, before: Option<Known>) -> Known {
         let state = running.cluster.state();
         let same_purged = before.as_ref().filter(|known| known.standing.purged == standing.purged);
         let snapshot = match same_purged {

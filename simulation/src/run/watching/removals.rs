@@ -21,7 +21,6 @@ use crate::violation::Violation;
 use crate::world::clock::as_ms;
 use crate::world::store::Store;
 
-/// See the module.
 #[derive(Default)]
 pub struct RemovalWatch {
     /// The members, as the node knew them that had applied most of the log, and its last entry.

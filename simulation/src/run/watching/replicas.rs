@@ -10,7 +10,6 @@ use crate::violation::Violation;
 /// Time between two checks, milliseconds.
 const LOOK_MS: i64 = 250;
 
-/// See the module.
 #[derive(Default)]
 pub struct ReplicaWatch {
     looked_ms: i64,

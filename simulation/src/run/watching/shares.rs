@@ -14,7 +14,6 @@ use crate::violation::Violation;
 /// Time between two checks, milliseconds.
 const LOOK_MS: i64 = 50;
 
-/// See the module.
 #[derive(Default)]
 pub struct ShareWatch {
     looked_ms: i64,

@@ -28,7 +28,6 @@ struct Left {
     damages: usize,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct StartWatch {
     /// By host, from the end of its node until the next start.

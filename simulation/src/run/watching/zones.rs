@@ -17,7 +17,6 @@ use crate::world::store::Store;
 /// Time between two checks, milliseconds. Samples reach the bucket soon, which ends the evidence.
 const LOOK_MS: i64 = 10_000;
 
-/// See the module.
 #[derive(Default)]
 pub struct ZoneWatch {
     /// The highest log entry that a node was seen to have applied.

@@ -16,7 +16,6 @@ pub(super) enum Step {
     Remove,
 }
 
-/// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Barrier {
     /// Frames of the head's journal are written, but not synced.

@@ -28,7 +28,6 @@ pub enum Area {
     Meta,
     /// The whole folder of a local block.
     BlockFolder,
-    /// Raft's log.
     RaftLog,
 }
 

@@ -30,7 +30,6 @@ pub enum Flaw {
     InventsValues,
 }
 
-/// See the module.
 pub struct Store {
     options: WorkloadOptions,
     flaw: Option<Flaw>,

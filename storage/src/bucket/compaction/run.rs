@@ -24,7 +24,6 @@ use crate::objstore::Bucket;
 
 /// What a job needs.
 pub struct JobContext {
-    /// The bucket.
     pub bucket: Bucket,
     /// Disk and memory for a merge.
     pub place: Workplace,

@@ -40,7 +40,6 @@ pub struct RemovalRules {
 pub struct Removal {
     /// The block.
     pub ulid: Ulid,
-    /// Its tenant.
     pub tenant: TenantName,
     /// The step, which also gives the reason.
     pub step: RemovalStep,
@@ -62,7 +61,6 @@ pub enum RemovalStep {
 /// Hidden blocks of one tenant that will be deleted unless an operator objects.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trash {
-    /// The tenant.
     pub tenant: String,
     /// Why they are hidden.
     pub reason: TrashReason,

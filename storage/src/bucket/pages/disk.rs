@@ -27,11 +27,11 @@ const CHECKSUM_BYTES: usize = 4;
 pub struct DiskPages {
     cache: CacheDir,
     bytes_max: u64,
-    state: Mutex<State>,
+    state: Mutex<DiskState>,
 }
 
 #[derive(Default)]
-struct State {
+struct DiskState {
     /// When each page was last used.
     used: BTreeMap<PageKey, u64>,
     by_use: BTreeMap<u64, PageKey>,
@@ -55,7 +55,7 @@ struct Slots {
     bytes: Bytes,
 }
 
-impl State {
+impl DiskState {
     fn touch(&mut self, key: PageKey) {
         self.clock += 1;
         if let Some(before) = self.used.insert(key, self.clock) {
@@ -75,7 +75,7 @@ impl State {
 impl DiskPages {
     /// Finds the pages of earlier processes. Blocks while it lists them.
     pub fn open(cache: CacheDir, bytes_max: u64) -> Arc<DiskPages> {
-        let mut state = State::default();
+        let mut state = DiskState::default();
         for entry in cache.files.list(&cache.dir).unwrap_or_default() {
             key_of(&entry.name).into_iter().for_each(|key| state.touch(key));
         }

@@ -52,13 +52,13 @@ impl Drop for Probing {
 }
 
 #[derive(Default)]
-struct State {
+struct SilenceState {
     targets: BTreeMap<Target, Probing>,
     /// How long the store has last taken to respond to a probe.
     latency: Duration,
 }
 
-impl State {
+impl SilenceState {
     /// For how long a target has not responded, if that is too long.
     fn silent_for(&self, target: Target) -> Option<Duration> {
         let waited = self.targets.get(&target)?.since.elapsed();
@@ -78,7 +78,7 @@ impl State {
 /// What a node knows about the parts of its bucket that do not respond.
 pub(super) struct Silence {
     store: Arc<dyn ObjectStore>,
-    state: Mutex<State>,
+    state: Mutex<SilenceState>,
 }
 
 impl Silence {

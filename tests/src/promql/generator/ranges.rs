@@ -148,7 +148,6 @@ impl Generator {
         self.random.pick(&["20s", "1m", "2m", "5m", "5m", "10m", "17m", "1h", "1h30m", "90s"])
     }
 
-    /// A range selector.
     pub(super) fn range_selector(&mut self, exact: bool) -> Part {
         let bare = self.bare_selector(exact);
         let text = format!("{}[{}]{}", bare.text, self.duration(), self.shift());

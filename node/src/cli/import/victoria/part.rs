@@ -7,17 +7,17 @@ pub(super) const LABELS: [&str; 4] = ["__name__", "instance", "pod", "host"];
 
 /// The series whose values of [`LABELS`] lie within bounds. The default has all series.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Part {
+pub(super) struct ExportPart {
     /// The least value of each label; empty for no bound.
     from: [String; LABELS.len()],
     /// The least value that is too great; empty for no bound.
     below: [String; LABELS.len()],
 }
 
-impl Part {
+impl ExportPart {
     /// `None` if it has fewer than two of these values of a label. One half has the series that
     /// match a pattern and the other half the rest, so none is lost, whatever `values` lacks.
-    pub(super) fn halves(&self, label: usize, mut values: Vec<String>) -> Option<[Part; 2]> {
+    pub(super) fn halves(&self, label: usize, mut values: Vec<String>) -> Option<[ExportPart; 2]> {
         let below = &self.below[label];
         values.retain(|value| *value >= self.from[label] && (below.is_empty() || value < below));
         values.sort_unstable();
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn each_form_of_selector_gets_the_bounds() {
         let values = ["a1", "b1"].map(str::to_owned).to_vec();
-        let [lower, _] = Part::default().halves(2, values.clone()).unwrap();
+        let [lower, _] = ExportPart::default().halves(2, values.clone()).unwrap();
         let bound = r"pod!~`[\x{62}-\x{10ffff}].*`";
         assert_eq!(lower.narrow("up"), format!("up{{{bound}}}"));
         assert_eq!(lower.narrow("up{} "), format!("up{{{bound}}}"));
@@ -93,7 +93,7 @@ mod tests {
         fn each_half_has_some_of_the_values(
             values in prop::collection::btree_set("[ab.é]{1,4}", 2..9),
         ) {
-            let halves = Part::default().halves(0, values.iter().cloned().collect());
+            let halves = ExportPart::default().halves(0, values.iter().cloned().collect());
             let [lower, upper] = halves.unwrap();
             prop_assert_eq!(&lower.below[0], &upper.from[0]);
             let below = values.iter().filter(|value| **value < upper.from[0]).count();

@@ -19,11 +19,11 @@ pub(crate) struct Extra {
     payer: Payer,
     /// Memory that comes with the slot.
     own_bytes: u64,
-    state: Mutex<State>,
+    state: Mutex<ExtraMemoryState>,
 }
 
 #[derive(Debug, Default)]
-struct State {
+struct ExtraMemoryState {
     held: Option<Held>,
     /// What the read uses of `held`.
     used: u64,
@@ -36,7 +36,7 @@ struct State {
     is_for_response: bool,
 }
 
-impl State {
+impl ExtraMemoryState {
     fn held_bytes(&self) -> u64 {
         self.held.as_ref().map_or(0, Held::amount)
     }
@@ -66,7 +66,7 @@ impl Extra {
     }
 
     /// Uses exactly so many bytes from now on; `false` if it gets no more now.
-    fn resize(&self, state: &mut State, bytes: u64) -> bool {
+    fn resize(&self, state: &mut ExtraMemoryState, bytes: u64) -> bool {
         let lacking = bytes.saturating_sub(state.held_bytes());
         if lacking > 0 {
             let mut more = self.shared.try_take(&self.payer, lacking);

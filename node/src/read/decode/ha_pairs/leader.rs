@@ -125,7 +125,7 @@ pub(super) fn is_replaced(
     let is_missed = ranking.servers.iter().any(|it| it.scraped_between(now_ms - 1, now_ms))
         && !seen.iter().any(|it| it.has_value() && it.last_ms() == now_ms);
     let is_marked = seen.iter().any(|it| !it.has_value() && it.last_ms() == now_ms);
-    let are_down = ranking.servers.iter().all(|it| it.standing == Standing::Down);
+    let are_down = ranking.servers.iter().all(|it| it.standing == ServerStatus::Down);
     let may_end = is_missed || is_marked || are_down;
     Ok(!seen.iter().any(Seen::has_value) || may_end && !ranking.shows(&seen))
 }
@@ -250,7 +250,7 @@ impl<'c> Seen<'c> {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum ServerStatus {
     Steady,
     /// It has one good scrape since it failed or was down.
     Returning,
@@ -259,13 +259,13 @@ enum Standing {
 }
 
 struct Ranked<'s> {
-    standing: Standing,
+    standing: ServerStatus,
     server: Server,
     scrapes: &'s [Scrape],
 }
 
 impl<'s> Ranked<'s> {
-    fn rank(&self) -> (Standing, Server) {
+    fn rank(&self) -> (ServerStatus, Server) {
         (self.standing, self.server)
     }
 
@@ -293,7 +293,7 @@ struct Ranking<'s> {
 
 impl<'s> Ranking<'s> {
     fn of(group: &'s GroupScrapes, seen: &[Seen<'_>], step: Step) -> Ranking<'s> {
-        let standing = Standing::Down;
+        let standing = ServerStatus::Down;
         let each = group.servers.iter().map(|own| {
             let scrapes = own.within(step.history_ms(), step.now_ms);
             Ranked { standing, server: own.server, scrapes }
@@ -344,7 +344,7 @@ impl<'s> Ranking<'s> {
         };
         self.servers.iter().all(|other| {
             let theirs = seen.iter().find(|it| it.copy.server == other.server);
-            let is_up = other.standing != Standing::Down;
+            let is_up = other.standing != ServerStatus::Down;
             // Samples without a replica label may be an import, which other scrapes cannot end.
             let may_object = match fresh {
                 Some(_) => is_up && other.rank() < self.ranked(best).rank(),
@@ -379,7 +379,7 @@ impl<'s> Ranking<'s> {
             return false;
         }
         own.last_ms() >= self.fresh_ms
-            || server.standing != Standing::Down
+            || server.standing != ServerStatus::Down
                 && own.last_ms() >= self.step.history_ms()
                 && own.interval_among(seen).is_none_or(|ms| ms > gap_ms)
                 && later.all(|[a, b]| b.time_ms - a.time_ms <= gap_ms)
@@ -444,18 +444,18 @@ fn oldest_fresh_ms(servers: &[Ranked<'_>], interval_ms: i64, now_ms: i64) -> i64
     }
 }
 
-fn standing_of(own: &Ranked<'_>, interval_ms: i64, fresh_ms: i64) -> Standing {
+fn standing_of(own: &Ranked<'_>, interval_ms: i64, fresh_ms: i64) -> ServerStatus {
     let last = match own.server.is_labeled() {
         true => own.scrapes.last().filter(|it| !it.has_failed()),
         // An elected server's series also get stale markers of the standby, at that one's times.
         false => own.scrapes.iter().rfind(|it| !it.has_failed()),
     };
-    let Some(last) = last.filter(|it| it.time_ms >= fresh_ms) else { return Standing::Down };
+    let Some(last) = last.filter(|it| it.time_ms >= fresh_ms) else { return ServerStatus::Down };
     // If two pairs have targets of the same name, each interval has several scrapes.
     let lately = own.since(last.time_ms.saturating_sub(gap_ms(interval_ms)));
     match !own.server.is_labeled() || lately.len() > 1 && !lately.iter().any(Scrape::has_failed) {
-        true => Standing::Steady,
-        false => Standing::Returning,
+        true => ServerStatus::Steady,
+        false => ServerStatus::Returning,
     }
 }
 

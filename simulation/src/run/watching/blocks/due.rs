@@ -22,7 +22,6 @@ struct Due {
     since_ms: BTreeMap<String, i64>,
 }
 
-/// See the module.
 #[derive(Default)]
 pub struct DueWatch {
     /// By host; only nodes that can delete blocks now.
