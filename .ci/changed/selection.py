@@ -10,8 +10,7 @@ BLACK_BOX = "tests/tests/black_box/"
 MAP = tomllib.loads((HERE / "map.toml").read_text())
 ROWS: dict[str, list[str]] = {path: modules.split() for path, modules in MAP["paths"].items()}
 MEMBERS: list[str] = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["members"]
-# A nested crate is tested through the one around it.
-CRATES = [member for member in MEMBERS if "/" not in member]
+CRATES = [member for member in MEMBERS if member != "tests/features"]
 
 
 def module_of(path: str) -> str:
@@ -28,12 +27,13 @@ def modules_for(path: str) -> list[str]:
 
 def crates_for(path: str) -> list[str]:
     """The crate `tests` is always tested."""
-    first = path.partition("/")[0]
-    if first in ("Cargo.toml", "Cargo.lock", ".cargo"):
-        return [crate for crate in CRATES if crate != "tests"]
+    folders = [crate for crate in CRATES if crate != "tests"]
     if path in ("docs/flags.md", "docs/thanos-flags.md"):
-        return ["node"]
-    return [first] if first in CRATES and first != "tests" else []
+        return ["config"]
+    if path.partition("/")[0] not in ("Cargo.toml", "Cargo.lock", ".cargo"):
+        # The innermost crate.
+        folders = sorted(crate for crate in folders if path.startswith(f"{crate}/"))[-1:]
+    return [folder.rpartition("/")[2] for folder in folders]
 
 
 if __name__ == "__main__":

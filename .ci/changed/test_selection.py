@@ -8,7 +8,7 @@ from selection import BLACK_BOX, CRATES, MAP, ROOT, ROWS, crates_for, module_of,
 
 # A black-box test adds about three seconds to a run on two cores.
 ROW_TESTS_MAX = 40
-ENDPOINTS = "node/src/read/sources/endpoints"
+ENDPOINTS = "node/read/src/sources/endpoints"
 
 # An ignored test runs only in the nightly, so it must be long by nature.
 IGNORED_MAX = 30
@@ -35,21 +35,20 @@ def tests_in(modules: list[str]) -> int:
 class Selection(unittest.TestCase):
     def test_a_path_selects_its_crate_and_its_longest_row(self) -> None:
         for path, crates, modules in [
-            ("node/src/read.rs", ["node"], ROWS["node/src/read"]),
-            ("node/src/read/new.rs", ["node"], ROWS["node/src/read"]),
-            (f"{ENDPOINTS}/new.rs", ["node"], ROWS[ENDPOINTS]),
-            ("node/src/readiness.rs", ["node"], ROWS["node/src/readiness"]),
+            ("node/read/src/lib.rs", ["read"], ROWS["node/read"]),
+            ("node/src/main.rs", ["node"], ROWS["node/src/main"]),
+            (f"{ENDPOINTS}/new.rs", ["read"], ROWS[ENDPOINTS]),
+            ("node/env/src/readiness.rs", ["env"], ROWS["node/env/src/readiness"]),
             ("query/src/lib.rs", ["query"], ROWS["query"]),
             ("tests/tests/black_box/on_call/protocols.rs", [], ["on_call"]),
-            ("docs/flags.md", ["node"], []),
+            ("docs/flags.md", ["config"], []),
             ("README.md", [], []),
         ]:
             self.assertEqual((crates_for(path), modules_for(path)), (crates, modules), path)
         self.assertIn("storage", crates_for("Cargo.lock"))
 
-    def test_each_crate_and_each_module_of_node_has_a_row(self) -> None:
-        paths = CRATES + [f"node/src/{path.stem}" for path in (ROOT / "node/src").glob("*.rs")]
-        self.assertEqual([path for path in paths if path not in ROWS], [], "add them to map.toml")
+    def test_each_crate_has_a_row(self) -> None:
+        self.assertEqual([path for path in CRATES if path not in ROWS], [], "add them to map.toml")
 
     def test_each_black_box_module_is_in_a_row(self) -> None:
         forgotten = [it for it in TESTS if not is_within(it, MAPPED)]

@@ -26,7 +26,7 @@ const KEPT_MIN: Duration = Duration::from_secs(1);
 
 /// Opens each channel when it is first used, and keeps it while it leads to the right node.
 #[derive(Debug)]
-pub struct Channels {
+pub(crate) struct Channels {
     dial: Arc<dyn Dial>,
     open: Mutex<BTreeMap<String, (Channel, Instant)>>,
 }
@@ -65,19 +65,19 @@ impl Channels {
 
 /// Whether a call may have reached another node than the one that it was for: one that belongs to
 /// another cluster or to none, or has another ID.
-pub fn may_be_of_wrong_node(status: &Status) -> bool {
+pub(crate) fn may_be_of_wrong_node(status: &Status) -> bool {
     status.source().is_none()
         && matches!(status.code(), Code::FailedPrecondition | Code::Unavailable)
 }
 
 /// The error of the system that made a call fail, if it was one.
-pub fn io_error(status: &Status) -> Option<&std::io::Error> {
+pub(crate) fn io_error(status: &Status) -> Option<&std::io::Error> {
     let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
     causes.find_map(|cause| cause.downcast_ref())
 }
 
 /// Why this node and the called one do not trust each other, if that made the call fail.
-pub fn distrust(status: &Status) -> Option<String> {
+pub(crate) fn distrust(status: &Status) -> Option<String> {
     if let Some(error) = io_error(status).filter(|e| e.kind() == ErrorKind::PermissionDenied) {
         return Some(error.to_string());
     }
@@ -90,7 +90,7 @@ pub fn distrust(status: &Status) -> Option<String> {
 /// Whether a call that failed after `took` may report an earlier attempt to connect. A channel
 /// works on an attempt only while a caller waits. If the caller gives up, the next call gets the
 /// outcome, however old it is, and is not sent.
-pub fn may_report_earlier_attempt(status: &Status, took: Duration) -> bool {
+pub(crate) fn may_report_earlier_attempt(status: &Status, took: Duration) -> bool {
     let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
     took < QUICK_FAILURE_MAX && causes.any(|cause| cause.is::<ConnectError>())
 }

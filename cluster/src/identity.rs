@@ -25,7 +25,8 @@ use crate::recover;
 mod checks;
 mod record;
 
-pub use record::{Founding, Promise, Question, hex_cluster_id};
+pub(crate) use record::hex_cluster_id;
+pub use record::{Founding, Promise, Question};
 use record::{Incarnations, Record};
 
 /// Name of the file in the data directory.
@@ -130,18 +131,18 @@ impl Identity {
     }
 
     /// Waits until the known incarnation of another node increases. Only one task may wait.
-    pub async fn increased(&self) {
+    pub(crate) async fn increased(&self) {
         self.incarnations.increased().await;
     }
 
     /// Persists the known incarnations of other nodes: if all nodes lose power at once, an old copy
     /// of a disk is recognised by the disks of the others.
-    pub fn keep_incarnations(&self) -> Result<()> {
+    pub(crate) fn keep_incarnations(&self) -> Result<()> {
         self.change(|r| r.incarnations = self.incarnations.all())
     }
 
     /// The highest known incarnation of each other node.
-    pub fn incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
+    pub(crate) fn incarnations(&self) -> BTreeMap<NodeId, Incarnation> {
         self.incarnations.all()
     }
 
@@ -170,12 +171,12 @@ impl Identity {
     }
 
     /// The promise that the node gave.
-    pub fn promise(&self) -> Option<Promise> {
+    pub(crate) fn promise(&self) -> Option<Promise> {
         self.record.lock().promise.clone()
     }
 
     /// The cluster that the node founds or founded.
-    pub fn founding(&self) -> Option<Founding> {
+    pub(crate) fn founding(&self) -> Option<Founding> {
         self.record.lock().founding.clone()
     }
 
@@ -203,7 +204,7 @@ impl Identity {
 
     /// Header of a call to one node, or to [`ANYONE`](crate::wire::ANYONE). Another node that has
     /// the address now refuses the call, and so does an old copy of the node's disk.
-    pub fn header_to(&self, node: NodeId) -> Header {
+    pub(crate) fn header_to(&self, node: NodeId) -> Header {
         Header { target: node.0, target_incarnation: self.incarnations.of(node).0, ..self.header() }
     }
 
@@ -237,7 +238,7 @@ impl Identity {
     }
 
     /// Gives a promise; true if the node holds this promise now, also if it gave it before.
-    pub fn promise_to(&self, promise: Promise) -> Result<bool> {
+    pub(crate) fn promise_to(&self, promise: Promise) -> Result<bool> {
         self.change(|r| {
             if r.cluster_id.is_none() && r.promise.is_none() {
                 r.promise = Some(promise.clone());
@@ -247,7 +248,7 @@ impl Identity {
     }
 
     /// Withdraws a promise. That is safe once the candidate has said that it abandoned the cluster.
-    pub fn release_promise(&self, promise: &Promise) -> Result<()> {
+    pub(crate) fn release_promise(&self, promise: &Promise) -> Result<()> {
         self.change(|r| {
             if r.cluster_id.is_none() && r.promise.as_ref() == Some(promise) {
                 r.promise = None;
@@ -257,7 +258,7 @@ impl Identity {
 
     /// Starts to found a cluster and promises to be a founder; false if the node belongs to a
     /// cluster or gave another promise.
-    pub fn begin_founding(&self, founding: Founding) -> Result<bool> {
+    pub(crate) fn begin_founding(&self, founding: Founding) -> Result<bool> {
         let promise = Promise {
             cluster: founding.cluster,
             candidate: self.node_id(),
@@ -274,7 +275,7 @@ impl Identity {
     }
 
     /// Stops founding. The cluster has no members yet.
-    pub fn abandon_founding(&self) -> Result<()> {
+    pub(crate) fn abandon_founding(&self) -> Result<()> {
         self.change(|r| {
             if r.cluster_id.is_none() && r.founding.is_some() {
                 r.promise = None;
@@ -284,12 +285,12 @@ impl Identity {
     }
 
     /// Joins the founded cluster, once all founders have given their promise.
-    pub fn finish_founding(&self) -> Result<()> {
+    pub(crate) fn finish_founding(&self) -> Result<()> {
         self.change(|r| r.cluster_id = r.founding.as_ref().map(|f| f.cluster).or(r.cluster_id))
     }
 
     /// Records that Raft was initialised with the founders, which must not happen twice.
-    pub fn mark_initialised(&self) -> Result<()> {
+    pub(crate) fn mark_initialised(&self) -> Result<()> {
         self.change(|r| {
             if let Some(founding) = r.founding.as_mut() {
                 founding.initialised = true;
@@ -303,7 +304,7 @@ impl Identity {
     }
 
     /// Whether the node was in a cluster that was recovered as its present one.
-    pub fn was_in(&self, cluster: ClusterId) -> bool {
+    pub(crate) fn was_in(&self, cluster: ClusterId) -> bool {
         self.record.lock().former.iter().any(|former| former.0 == cluster)
     }
 
@@ -313,7 +314,7 @@ impl Identity {
     }
 
     /// Records that it has no such files any more.
-    pub fn forget_leaving(&self) -> Result<()> {
+    pub(crate) fn forget_leaving(&self) -> Result<()> {
         self.change(|r| r.has_left = false)
     }
 
@@ -369,7 +370,7 @@ fn cluster_bytes(cluster: Option<ClusterId>) -> bytes::Bytes {
 }
 
 /// Cluster id of a header; `None` when the caller has none.
-pub fn cluster_of(header: &Header) -> std::result::Result<Option<ClusterId>, Status> {
+pub(crate) fn cluster_of(header: &Header) -> std::result::Result<Option<ClusterId>, Status> {
     if header.cluster_id.is_empty() {
         return Ok(None);
     }

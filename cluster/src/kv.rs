@@ -11,15 +11,15 @@ use std::io;
 #[cfg(test)]
 mod conformance;
 pub mod memory;
-pub mod sled_store;
+pub(crate) mod sled_store;
 
 pub use memory::MemoryStore;
 pub use sled_store::SledStore;
 
 /// Longest key in bytes.
-pub const KEY_BYTES_MAX: usize = 1024;
+pub(crate) const KEY_BYTES_MAX: usize = 1024;
 /// Longest value in bytes.
-pub const VALUE_BYTES_MAX: usize = 64 << 20;
+pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 
 /// Keys and values.
 pub type Pairs = Vec<(Vec<u8>, Vec<u8>)>;

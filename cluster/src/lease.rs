@@ -24,11 +24,11 @@ use crate::wire::{Grant, Heartbeat, HeartbeatReply, KnownTime, Reached};
 use shares::Shares;
 
 pub mod clock;
-pub mod heartbeats;
+pub(crate) mod heartbeats;
 pub mod shares;
 
 /// A node whose clock is further off than this is not ready.
-pub const CLOCK_SKEW_MS_MAX: i64 = 30_000;
+pub(crate) const CLOCK_SKEW_MS_MAX: i64 = 30_000;
 /// If the wall clock runs so much ahead of the monotonic clock at once, the machine was suspended:
 /// the monotonic clock stands still then.
 const SUSPENDED_MS_MIN: i64 = 2_000;

@@ -168,17 +168,17 @@ impl Membership {
     }
 
     /// Records a round that this node begins as the leader.
-    pub fn record_round(&self, round: u64) {
+    pub(crate) fn record_round(&self, round: u64) {
         self.notes.lock().last_round = round;
     }
 
     /// Advances the node's incarnation.
-    pub async fn advance_incarnation(&self) -> Result<()> {
+    pub(crate) async fn advance_incarnation(&self) -> Result<()> {
         self.write_identity(Identity::advance).await
     }
 
     /// Persists the known incarnations of other nodes.
-    pub async fn keep_incarnations(&self) -> Result<()> {
+    pub(crate) async fn keep_incarnations(&self) -> Result<()> {
         self.write_identity(Identity::keep_incarnations).await
     }
 
@@ -189,14 +189,14 @@ impl Membership {
     }
 
     /// Id and address of this node.
-    pub fn contact(&self) -> Contact {
+    pub(crate) fn contact(&self) -> Contact {
         let id = self.node_id();
         let incarnation = self.identity.incarnation();
         Contact { id, address: self.options.address.clone(), incarnation }
     }
 
     /// The registration of this node as it should be.
-    pub fn registration(&self) -> Registration {
+    pub(crate) fn registration(&self) -> Registration {
         let options = &self.options;
         Registration {
             id: self.node_id(),
@@ -211,7 +211,7 @@ impl Membership {
     }
 
     /// Whether the agreed state has this node's registration as it should be.
-    pub fn is_registered(&self, state: &ClusterState) -> bool {
+    pub(crate) fn is_registered(&self, state: &ClusterState) -> bool {
         let wanted = self.registration();
         state.cluster_id.is_some()
             && state.members.get(&wanted.id).is_some_and(|m| {
@@ -259,12 +259,12 @@ impl Membership {
     }
 
     /// The wall clock.
-    pub fn wall_ms(&self) -> i64 {
+    pub(crate) fn wall_ms(&self) -> i64 {
         self.clock.now_ms()
     }
 
     /// Whether the node has been without a lease for so long that the others may have removed it.
-    pub fn is_forgotten(&self) -> bool {
+    pub(crate) fn is_forgotten(&self) -> bool {
         let since = self.lease.until().or(self.notes.lock().led_at).unwrap_or(self.opened_at);
         since.elapsed() >= self.options.timings.voter_silent_max && !self.votes_alone()
     }
@@ -313,7 +313,7 @@ impl Membership {
     }
 
     /// Sets the nodes without a cluster that answered the last round of discovery.
-    pub fn set_sees(&self, sees: BTreeSet<NodeId>) {
+    pub(crate) fn set_sees(&self, sees: BTreeSet<NodeId>) {
         self.notes.lock().sees = sees;
     }
 
@@ -324,7 +324,7 @@ impl Membership {
     /// Answers a heartbeat. A node whose applied state is old, or that may be a stray or run on an
     /// old copy of its disk, takes no lease. A heartbeat of a node that Raft does not know as the
     /// leader changes nothing: Raft may hear of a new leader a moment later, or never.
-    pub fn take_heartbeat(&self, from: NodeId, heartbeat: &Heartbeat) -> HeartbeatReply {
+    pub(crate) fn take_heartbeat(&self, from: NodeId, heartbeat: &Heartbeat) -> HeartbeatReply {
         let wall_ms = self.wall_ms();
         let applied = *self.raft.watch_index().borrow();
         let reached = Reached { version: state::VERSION, applied, listed: self.listed() };
@@ -427,12 +427,12 @@ impl Membership {
     }
 
     /// Records what this node knows as the leader.
-    pub fn record_progress(&self, progress: Progress) {
+    pub(crate) fn record_progress(&self, progress: Progress) {
         *self.progress.lock() = Arc::new(progress);
     }
 
     /// This node's answer to a node that looks for a cluster.
-    pub fn discovered(&self, caller: NodeId, promised: bool) -> Discovered {
+    pub(crate) fn discovered(&self, caller: NodeId, promised: bool) -> Discovered {
         let cluster = self.identity.cluster_id();
         let candidacy = self.identity.founding().map(|f| f.cluster);
         let mut members = if cluster.is_some() { self.peers.contacts() } else { Vec::new() };
@@ -458,7 +458,7 @@ impl Membership {
     }
 
     /// Initialises Raft, if this node founded its cluster and has not done so yet.
-    pub async fn finish_initialising(&self) -> Result<()> {
+    pub(crate) async fn finish_initialising(&self) -> Result<()> {
         let Some(founding) = self.identity.founding() else { return Ok(()) };
         if founding.initialised || self.identity.cluster_id() != Some(founding.cluster) {
             return Ok(());

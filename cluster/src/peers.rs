@@ -67,17 +67,17 @@ impl Peers {
     }
 
     /// Advances this node's incarnation, which is on disk when this returns.
-    pub fn advance_incarnation(&self) -> crate::Result<()> {
+    pub(crate) fn advance_incarnation(&self) -> crate::Result<()> {
         self.identity.advance()
     }
 
     /// Checks that this node may ask for votes.
-    pub fn check_may_vote(&self) -> crate::Result<()> {
+    pub(crate) fn check_may_vote(&self) -> crate::Result<()> {
         self.identity.check_may_vote()
     }
 
     /// Whether a node says that it has another address than this node knows.
-    pub fn is_news(&self, contact: &Contact) -> bool {
+    pub(crate) fn is_news(&self, contact: &Contact) -> bool {
         !contact.address.is_empty()
             && contact.id != self.identity.node_id()
             && self.contact(contact.id).is_none_or(|known| known.address != contact.address)
@@ -98,7 +98,7 @@ impl Peers {
     }
 
     /// Records the addresses and incarnations of all members.
-    pub fn learn_members(&self, state: &ClusterState) {
+    pub(crate) fn learn_members(&self, state: &ClusterState) {
         for (id, member) in &state.members {
             self.identity.observe(*id, member.incarnation);
             self.learn(Contact {
@@ -110,22 +110,22 @@ impl Peers {
     }
 
     /// All known addresses.
-    pub fn contacts(&self) -> Vec<Contact> {
+    pub(crate) fn contacts(&self) -> Vec<Contact> {
         self.contacts.lock().values().cloned().collect()
     }
 
     /// The address of a node.
-    pub fn contact(&self, id: NodeId) -> Option<Contact> {
+    pub(crate) fn contact(&self, id: NodeId) -> Option<Contact> {
         self.contacts.lock().get(&id).cloned()
     }
 
     /// The address of a node, or `added_at` if it is not known.
-    pub fn address_or(&self, id: NodeId, added_at: &str) -> String {
+    pub(crate) fn address_or(&self, id: NodeId, added_at: &str) -> String {
         self.contact(id).map_or_else(|| added_at.to_owned(), |c| c.address)
     }
 
     /// The channel to an address for samples and queries.
-    pub fn data_channel(&self, address: &str) -> crate::Result<Channel> {
+    pub(crate) fn data_channel(&self, address: &str) -> crate::Result<Channel> {
         self.data.get(address)
     }
 
@@ -143,7 +143,7 @@ impl Peers {
     }
 
     /// As [`Peers::call`], with an encoded request.
-    pub async fn call_with<A: DeserializeOwned>(
+    pub(crate) async fn call_with<A: DeserializeOwned>(
         &self,
         method: Method,
         to: NodeId,

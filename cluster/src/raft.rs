@@ -14,7 +14,8 @@ mod types;
 
 pub use log_position::{EntryId, LogOutline, LogPosition, Term};
 pub use node::{RaftDeps, RaftNode, Written};
-pub use offline::{Stored, cluster_of_snapshot};
+pub use offline::Stored;
+pub(crate) use offline::cluster_of_snapshot;
 
 #[cfg(test)]
 mod tests;

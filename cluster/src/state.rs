@@ -47,7 +47,8 @@ pub use flags::{ENDPOINTS_MAX, Endpoint};
 pub use hashring::{CopiesChange, Hashring, Loss, Times};
 pub use member::{Member, MemberState, Role};
 pub use pairs::{Pair, PairKey};
-pub(crate) use placements::{Assignment, ByRing, Placements, Target};
+pub(crate) use placements::Target;
+pub(crate) use placements::{Assignment, ByRing, Placements};
 pub use placements::{Placement, Remains};
 pub(crate) use restore::Part;
 pub use restore::{Restore, Takeover};
@@ -67,11 +68,11 @@ pub const DEFAULT_HASHRING: &str = "default";
 /// Shards of a ring by default.
 pub const SHARDS_DEFAULT: u32 = 256;
 /// Fewest shards of a ring.
-pub const SHARDS_MIN: u32 = 64;
+pub(crate) const SHARDS_MIN: u32 = 64;
 /// Most shards of a ring.
-pub const SHARDS_MAX: u32 = 4096;
+pub(crate) const SHARDS_MAX: u32 = 4096;
 /// Most members of a cluster.
-pub const MEMBERS_MAX: usize = 1024;
+pub(crate) const MEMBERS_MAX: usize = 1024;
 /// Most hashrings of a cluster.
 pub const HASHRINGS_MAX: usize = 256;
 /// Most tenant routes of a cluster.
@@ -84,7 +85,7 @@ pub const REPLICATION_FACTOR_MAX: u32 = 9;
 pub const VERSION: u32 = 12;
 /// The oldest version at which nodes serve: that of the last release. Older states are only
 /// replayed, and then raised.
-pub const VERSION_MIN: u32 = 11;
+pub(crate) const VERSION_MIN: u32 = 11;
 
 /// A number that must not appear in a log.
 #[derive(Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -250,7 +251,7 @@ impl ClusterState {
 
     /// Index of the last report of the uploads for a change of a ring's copies; `None` while one is
     /// missing.
-    pub fn copies_flush_ended(&self, ring: &Hashring) -> Option<u64> {
+    pub(crate) fn copies_flush_ended(&self, ring: &Hashring) -> Option<u64> {
         let flush = ring.copies_change.map(|change| change.flush).filter(|flush| *flush > 0)?;
         let mut last = flush;
         let have_samples = self.replicas(ring).filter(|(_, member)| member.may_upload());
@@ -264,7 +265,7 @@ impl ClusterState {
     }
 
     /// Index of the last report of any uploads that have ended.
-    pub fn last_flush_ended(&self) -> Option<u64> {
+    pub(crate) fn last_flush_ended(&self) -> Option<u64> {
         let of_members = self.members.keys().filter_map(|id| self.flush_ended(*id));
         let of_rings = self.hashrings.values().filter_map(|ring| self.copies_flush_ended(ring));
         of_members.chain(of_rings).max()

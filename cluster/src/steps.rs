@@ -72,7 +72,7 @@ impl Known<'_> {
     ///
     /// A member that is down for long does not count, because it will be updated before it comes
     /// back. While no node serves, the cluster waits only `founding_wait` for it.
-    pub fn next_version(&self, founding_wait: Duration) -> Option<Command> {
+    pub(crate) fn next_version(&self, founding_wait: Duration) -> Option<Command> {
         let away_after = if self.state.is_supported() { self.replace_after } else { founding_wait };
         let is_away = |id: NodeId| {
             self.silence.of(id).is_some_and(|silent| self.state.is_lost(id) || silent >= away_after)
@@ -85,20 +85,20 @@ impl Known<'_> {
     }
 
     /// Gives a ring the copies that all its nodes ask for. Writes wait for this.
-    pub fn next_raise(&self) -> Option<Change> {
+    pub(crate) fn next_raise(&self) -> Option<Change> {
         let mut rings = self.state.hashrings.values();
         let ring = rings.find(|ring| self.state.due_copies(ring).is_some())?;
         Some(Change::RaiseCopies { hashring: ring.name.clone(), time_ms: self.now_ms })
     }
 
     /// Records the time up to which nodes of 0.7 may have elected the servers of HA pairs.
-    pub fn next_end_of_terms(&self) -> Option<Change> {
+    pub(crate) fn next_end_of_terms(&self) -> Option<Change> {
         self.state.has_terms_to_end().then_some(Change::EndTerms { time_ms: self.now_ms })
     }
 
     /// The next switch between counting nodes and counting zones. It waits for nodes that are down,
     /// so that a zone stays one failure until its last node is back or lost.
-    pub fn next_switch(&self) -> Option<Change> {
+    pub(crate) fn next_switch(&self) -> Option<Change> {
         let applied = self.progress.applied;
         let ring = self.state.hashrings.values().find(|ring| {
             // To a new leader all nodes seem live at first.
@@ -284,7 +284,7 @@ impl Known<'_> {
 
 /// Members that are about to be removed, since nothing would be missing without them. They get no
 /// lease any more, and do not vote.
-pub fn withheld(
+pub(crate) fn withheld(
     state: &ClusterState,
     progress: &Progress,
     keeping: Keeping,

@@ -12,11 +12,11 @@
 //! `proposing` is no task: it brings a command to the leader.
 
 pub mod discovery;
-pub mod incarnation;
+pub(crate) mod incarnation;
 pub mod leader;
-pub mod placer;
-pub mod probes;
-pub mod proposals;
-pub mod reconciler;
-pub mod registration;
-pub mod verification;
+pub(crate) mod placer;
+pub(crate) mod probes;
+pub(crate) mod proposals;
+pub(crate) mod reconciler;
+pub(crate) mod registration;
+pub(crate) mod verification;

@@ -30,7 +30,7 @@ impl Voters {
     }
 
     /// One set, or the old and the new set.
-    pub fn into_sets(self) -> Vec<BTreeSet<NodeId>> {
+    pub(crate) fn into_sets(self) -> Vec<BTreeSet<NodeId>> {
         self.sets
     }
 
@@ -40,7 +40,7 @@ impl Voters {
     }
 
     /// Whether a majority of each set has `answered`.
-    pub fn is_quorum(&self, answered: impl Fn(&NodeId) -> bool) -> bool {
+    pub(crate) fn is_quorum(&self, answered: impl Fn(&NodeId) -> bool) -> bool {
         if journal::planted!("one-majority-for-two-voter-sets") {
             return has_majority(&self.all(), &answered);
         }
@@ -86,7 +86,7 @@ impl Candidate {
 }
 
 /// The largest odd number of voters that so many nodes have.
-pub fn largest_odd(nodes: usize) -> usize {
+pub(crate) fn largest_odd(nodes: usize) -> usize {
     let most = nodes.min(VOTERS_MAX);
     if most.is_multiple_of(2) { most.saturating_sub(1) } else { most }
 }
@@ -95,7 +95,7 @@ pub fn largest_odd(nodes: usize) -> usize {
 /// first. If they are fewer than [`VOTERS_SAFE`], other able nodes fill up, then silent and lost
 /// ones. Nodes that take no writes are never a majority: operators give them no lasting disk.
 /// Three vote in place of five if only they survive the loss of any zone.
-pub fn choose(candidates: &[Candidate]) -> BTreeSet<NodeId> {
+pub(crate) fn choose(candidates: &[Candidate]) -> BTreeSet<NodeId> {
     let best = candidates.iter().filter(|c| c.fitness == Fitness::Able && c.receives).count();
     let receivers = candidates.iter().filter(|c| c.receives).count();
     let most = if receivers == 0 { VOTERS_MAX } else { 2 * receivers - 1 };
@@ -162,7 +162,7 @@ impl Silence {
     }
 
     /// For how long this node has known a member.
-    pub fn known_for(&self, id: NodeId) -> Duration {
+    pub(crate) fn known_for(&self, id: NodeId) -> Duration {
         self.known.get(&id).map(Instant::elapsed).unwrap_or_default()
     }
 }

@@ -22,9 +22,9 @@ use crate::state::{Answer, Change};
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 9;
 /// Largest message of the control plane, snapshots included.
-pub const RPC_BYTES_MAX: usize = 64 << 20;
+pub(crate) const RPC_BYTES_MAX: usize = 64 << 20;
 /// The target of a call that any node may answer.
-pub const ANYONE: NodeId = NodeId(0);
+pub(crate) const ANYONE: NodeId = NodeId(0);
 
 /// Bytes of a payload.
 pub fn encode<T: Serialize>(message: &T) -> Result<Bytes, Status> {
@@ -32,7 +32,7 @@ pub fn encode<T: Serialize>(message: &T) -> Result<Bytes, Status> {
 }
 
 /// Bytes of a payload in which `image` follows the message.
-pub fn encode_with<T: Serialize>(message: &T, image: &[u8]) -> Result<Bytes, Status> {
+pub(crate) fn encode_with<T: Serialize>(message: &T, image: &[u8]) -> Result<Bytes, Status> {
     let mut bytes = Vec::with_capacity(HEADER_BYTES + image.len());
     bytes.push(VERSION);
     bytes.resize(HEADER_BYTES, 0);
@@ -48,7 +48,7 @@ pub fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Status> {
 }
 
 /// The message of a payload and the image that follows it.
-pub fn decode_with<T: DeserializeOwned>(payload: &[u8]) -> Result<(T, &[u8]), Status> {
+pub(crate) fn decode_with<T: DeserializeOwned>(payload: &[u8]) -> Result<(T, &[u8]), Status> {
     let json = body(payload)?;
     let mut messages = serde_json::Deserializer::from_slice(json).into_iter();
     let message = messages.next().ok_or_else(|| unreadable("it has no message"))?;
@@ -176,7 +176,7 @@ pub struct KnownTime {
 
 /// Answer to a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Proposed {
+pub(crate) enum Proposed {
     /// The command was applied as entry `index`.
     Applied {
         /// The answer of the state machine.
@@ -192,7 +192,7 @@ pub enum Proposed {
 
 /// A command for the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Proposal {
+pub(crate) struct Proposal {
     pub command: Change,
 }
 

@@ -83,30 +83,29 @@ impl Sink for Checker {
         assert!(!why().is_empty());
     }
 
-
     fn label_limits(&self) -> otlp::LabelLimits {
         otlp::LabelLimits::default()
     }
-
 
     fn is_foreign(&mut self, _series: &[u8]) -> bool {
         false
     }
 
-
     fn relabeled_id(&mut self, _series: &[u8]) -> Option<proto::SeriesId> {
         None
     }
-
 
     fn has_kept_last(&self) -> bool {
         true
     }
 
-
-    fn note_resource(&mut self, _series: &[u8], _start_ns: u64, _resource: otlp::ResourceAttributes<'_>) {
+    fn note_resource(
+        &mut self,
+        _series: &[u8],
+        _start_ns: u64,
+        _resource: otlp::ResourceAttributes<'_>,
+    ) {
     }
-
 
     fn total_with_earlier(
         &mut self,
@@ -116,7 +115,6 @@ impl Sink for Checker {
     ) -> Option<f64> {
         None
     }
-
 
     fn warn(&mut self, _what: &dyn Fn() -> String) {}
 }

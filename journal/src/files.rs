@@ -15,7 +15,7 @@ pub use os::OsFiles;
 
 /// Error kind when the process or the machine has no file descriptor left. The operation did not
 /// touch the file.
-pub const NO_DESCRIPTOR: io::ErrorKind = io::ErrorKind::ResourceBusy;
+pub(crate) const NO_DESCRIPTOR: io::ErrorKind = io::ErrorKind::ResourceBusy;
 
 /// Whether an operation failed for lack of space or of file descriptors, so that it can be retried.
 /// Never retry a sync: unsynced bytes are lost, whatever the error was.

@@ -85,7 +85,7 @@ impl FrameHeader {
     }
 
     /// Bytes of the whole frame on the disk.
-    pub fn frame_bytes(&self) -> u64 {
+    pub(crate) fn frame_bytes(&self) -> u64 {
         framed_bytes(u64::from(self.payload_bytes))
     }
 
@@ -104,7 +104,11 @@ impl FrameHeader {
     /// Reads a header that is possible, and whose checksum is right under `salt`. The checksum
     /// comes last: a replay tries each eighth byte of the old frames in a recycled file.
     #[inline]
-    pub fn decode_if(bytes: &[u8], salt: u64, is_possible: impl Fn(&Self) -> bool) -> Option<Self> {
+    pub(crate) fn decode_if(
+        bytes: &[u8],
+        salt: u64,
+        is_possible: impl Fn(&Self) -> bool,
+    ) -> Option<Self> {
         let bytes: &[u8; HEADER] = bytes.get(..HEADER)?.try_into().ok()?;
         let header = Self::decode_unchecked(bytes);
         let is_possible = header.position > Position::ZERO && is_possible(&header);

@@ -125,7 +125,7 @@ impl SegmentName {
         })
     }
 
-    pub fn sequence(self) -> u64 {
+    pub(crate) fn sequence(self) -> u64 {
         let (Self::Live(sequence) | Self::Spare(sequence)) = self;
         sequence
     }

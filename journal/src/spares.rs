@@ -124,7 +124,7 @@ impl SpareFiles {
     }
 
     /// A spare for the frames that a start writes again.
-    pub fn take_for_start(&self) -> Result<Spare> {
+    pub(crate) fn take_for_start(&self) -> Result<Spare> {
         loop {
             if let Some(spare) = self.take_existing(Stock::take_for_start)? {
                 return Ok(spare);
@@ -146,7 +146,7 @@ impl SpareFiles {
     }
 
     /// Gives a spare the highest number.
-    pub fn renumber(&self, spare: Spare) -> Result<Spare> {
+    pub(crate) fn renumber(&self, spare: Spare) -> Result<Spare> {
         let sequence = self.stock.lock().number();
         let renamed = self.rename(SegmentName::Spare(spare.sequence), SegmentName::Spare(sequence));
         if renamed.is_err() {
@@ -156,12 +156,12 @@ impl SpareFiles {
     }
 
     /// Puts back a spare that could not be used.
-    pub fn put_back(&self, spare: Spare) {
+    pub(crate) fn put_back(&self, spare: Spare) {
         self.stock.lock().put_back(spare);
     }
 
     /// Makes the files for the next starts, if one is missing. A commit waits for it.
-    pub fn prepare_for_starts(&self) -> Result<()> {
+    pub(crate) fn prepare_for_starts(&self) -> Result<()> {
         if self.stock.lock().lacks_for_starts() {
             return self.hurry(|| {
                 let _making = self.making.lock();
@@ -191,7 +191,7 @@ impl SpareFiles {
 
     /// Turns a released segment into a spare, or removes it. Durable on return, so that segments
     /// disappear oldest first and leave no gap.
-    pub fn recycle(&self, sequence: u64) -> Result<()> {
+    pub(crate) fn recycle(&self, sequence: u64) -> Result<()> {
         let _naming = self.naming.lock();
         let name = SegmentName::Live(sequence);
         match self.files.len(&name.path(&self.dir)) {
@@ -204,7 +204,7 @@ impl SpareFiles {
     }
 
     /// Removes a released segment, durably.
-    pub fn remove_segment(&self, sequence: u64) -> Result<()> {
+    pub(crate) fn remove_segment(&self, sequence: u64) -> Result<()> {
         match self.files.remove_file(&SegmentName::Live(sequence).path(&self.dir)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             removed => removed?,
@@ -219,7 +219,7 @@ impl SpareFiles {
     }
 
     /// Removes the files of abandoned spares, durably.
-    pub fn remove_below(&self, first_kept: u64) -> Result<()> {
+    pub(crate) fn remove_below(&self, first_kept: u64) -> Result<()> {
         for entry in self.files.list(&self.dir)? {
             if let Some(name @ SegmentName::Spare(sequence)) = SegmentName::parse(&entry.name)
                 && name != UNFINISHED
@@ -350,7 +350,7 @@ impl SpareFiles {
 
     /// Makes the ballast file if it is missing or too small; removes it if `bytes` is 0. A full
     /// disk is no error here.
-    pub fn keep_ballast(&self, bytes: u64) -> Result<()> {
+    pub(crate) fn keep_ballast(&self, bytes: u64) -> Result<()> {
         let path = self.dir.join(BALLAST_NAME);
         let found_bytes = if self.files.exists(&path)? { self.files.len(&path)? } else { 0 };
         if bytes == 0 && found_bytes > 0 {

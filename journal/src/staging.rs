@@ -83,7 +83,7 @@ impl Staging {
     }
 
     /// Whether the journal failed: it writes nothing any more.
-    pub fn is_failed(&self) -> bool {
+    pub(crate) fn is_failed(&self) -> bool {
         matches!(self.gate, Gate::Failed(_))
     }
 
@@ -151,7 +151,7 @@ impl Staging {
     }
 
     /// Puts back a group that found no space, as the oldest. New frames are refused until it fits.
-    pub fn put_back(&mut self, group: Group, cause: Arc<str>) {
+    pub(crate) fn put_back(&mut self, group: Group, cause: Arc<str>) {
         self.groups.push_front(group);
         if matches!(self.gate, Gate::Open | Gate::NoSpace(_)) {
             self.gate = Gate::NoSpace(cause);

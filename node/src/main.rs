@@ -2,8 +2,7 @@
 
 use std::process::ExitCode;
 
-use node::cli;
-use node::env::wall_clock_ms;
+use env::wall_clock_ms;
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;

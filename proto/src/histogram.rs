@@ -1,7 +1,7 @@
 //! Native histograms: a sample that counts observations in buckets.
 //!
 //! A [`FloatHistogram`] has float counts, so that it can hold what a query computes; histograms
-//! with integer counts convert to it without loss up to 2^53 ([`integer`]). Two kinds exist:
+//! with integer counts convert to it without loss up to 2^53. Two kinds exist:
 //!
 //! - *exponential* (schema −4 to 8): bucket `i` of schema `s` ends at 2^(i · 2^−s); there are
 //!   buckets for positive and negative values and a zero bucket between.
@@ -15,7 +15,6 @@ mod bounds;
 mod buckets;
 mod compensation;
 pub(crate) mod flat;
-pub mod integer;
 mod resets;
 mod resolution;
 mod trim;

@@ -1,6 +1,7 @@
 //! The types and wire formats that crates and nodes share: label sets, samples, matchers, ids, the
 //! columnar record and the messages of the node-to-node RPCs. This crate does no I/O.
 
+pub mod codes;
 pub mod duration;
 pub mod exemplar;
 pub mod histogram;
@@ -14,6 +15,7 @@ pub mod read_request;
 pub mod record;
 pub mod remote_write;
 pub mod sample;
+pub mod scope;
 mod serialized;
 pub mod tenant;
 pub mod throttle;

@@ -12,10 +12,8 @@ mod wildcards;
 use automaton::Automaton;
 use serde::{Deserialize, Serialize};
 
-pub use regexes::{
-    CLASSES_MAX, PATTERN_BYTES_MAX, REGEX_BYTES_MAX, REGEXES_BYTES_MAX, REGEXES_MAX, Regexes,
-    check_pattern,
-};
+pub use regexes::Regexes;
+pub(crate) use regexes::{CLASSES_MAX, PATTERN_BYTES_MAX, REGEX_BYTES_MAX};
 pub use replacement::Replacement;
 
 /// Number of characters of a pattern that the message of a limit shows.

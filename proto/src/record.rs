@@ -20,7 +20,7 @@ pub const RECORD_VERSION: u8 = 1;
 /// Largest record in bytes after decompression.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 /// Most series in one record.
-pub const RECORD_SERIES_MAX: usize = 1 << 20;
+pub(crate) const RECORD_SERIES_MAX: usize = 1 << 20;
 
 const KIND_SAMPLES: u8 = 1;
 const KIND_METADATA: u8 = 2;

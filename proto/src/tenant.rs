@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 /// Longest tenant name in bytes.
-pub const TENANT_NAME_BYTES_MAX: usize = 150;
+pub(crate) const TENANT_NAME_BYTES_MAX: usize = 150;
 
 /// Name of a tenant: 1 to 150 bytes of `A-Z a-z 0-9 ! - _ . * ' ( ) : @ + ~`, not `.` or `..`. The
 /// set is safe in paths, headers and label values. It lacks `|`, which separates names in a header.

@@ -36,7 +36,7 @@ pub fn take_field<'a>(input: &mut &'a [u8]) -> Option<(u64, Field<'a>)> {
 /// Takes the text or message at the front if its key is this byte. Where senders keep an order of
 /// fields, that is several times as fast as [`take_field`].
 #[inline(always)]
-pub fn take_expected<'a>(input: &mut &'a [u8], key: u8) -> Option<&'a [u8]> {
+pub(crate) fn take_expected<'a>(input: &mut &'a [u8], key: u8) -> Option<&'a [u8]> {
     let mut rest = input.strip_prefix(&[key])?;
     let bytes = take_bytes(&mut rest)?;
     *input = rest;
@@ -45,7 +45,7 @@ pub fn take_expected<'a>(input: &mut &'a [u8], key: u8) -> Option<&'a [u8]> {
 
 /// Takes eight little-endian bytes off the front.
 #[inline]
-pub fn take_fixed64(input: &mut &[u8]) -> Option<u64> {
+pub(crate) fn take_fixed64(input: &mut &[u8]) -> Option<u64> {
     let (bits, rest) = input.split_first_chunk::<8>()?;
     *input = rest;
     Some(u64::from_le_bytes(*bits))

@@ -15,7 +15,7 @@ use crate::syntax::{line_column, quote};
 use raised::RaisedOfMetric;
 
 /// Most warnings, and most infos, of a result. Further ones are only counted.
-pub const ANNOTATIONS_MAX: usize = 100;
+pub(crate) const ANNOTATIONS_MAX: usize = 100;
 
 /// The annotations of one query. Each text occurs once, with the position where it came up first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

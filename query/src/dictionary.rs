@@ -145,7 +145,7 @@ impl Interner {
     }
 
     /// Appends the pairs of a label set to `out`, in order of the names.
-    pub fn intern_labels(&mut self, labels: &Labels, out: &mut Vec<PairId>) {
+    pub(crate) fn intern_labels(&mut self, labels: &Labels, out: &mut Vec<PairId>) {
         out.extend(labels.iter().map(|(name, value)| self.intern(name, value)));
     }
 
@@ -180,11 +180,6 @@ impl Interner {
     /// The name and the value of a pair.
     pub fn pair(&self, pair: PairId) -> (&str, &str) {
         (self.name(self.name_of(pair)), self.value(pair))
-    }
-
-    /// Number of names.
-    pub fn names_len(&self) -> usize {
-        self.names.len()
     }
 
     /// Number of pairs.

@@ -21,7 +21,7 @@
 //! [`pieces::run`] does both, and splits a query whose input does not fit into memory.
 
 mod annotations;
-pub mod dictionary;
+mod dictionary;
 mod engine;
 mod error;
 mod eval;
@@ -40,7 +40,6 @@ mod result;
 mod row;
 pub mod syntax;
 
-pub use annotations::ANNOTATIONS_MAX;
 pub use dictionary::{Dictionary, Interner, NameId, PairId};
 pub use engine::{Engine, Selected, ask_all, evaluate, run, select};
 pub use error::QueryError;

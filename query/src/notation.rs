@@ -7,7 +7,7 @@ use crate::syntax::{ExprKind, parse, parse_duration_ms};
 pub use histogram::{Literal, as_stored};
 
 /// Most values of a series.
-pub const VALUES_MAX: usize = 2_000_000;
+pub(crate) const VALUES_MAX: usize = 2_000_000;
 
 /// One position of a list.
 #[derive(Clone, Debug)]

@@ -25,7 +25,8 @@ use grid::grid_of;
 pub use grid::{Grid, QueryKind, QueryTimes};
 pub(crate) use grid::{is_too_many_samples, too_many_samples};
 pub use instant::InstantQuery;
-pub(crate) use legs::{Leg, LegKind, Role};
+pub(crate) use legs::Role;
+pub(crate) use legs::{Leg, LegKind};
 pub use recipe::Recipe;
 use statistics::of_statistics;
 

@@ -1,6 +1,6 @@
 //! The PromQL language: lexer, parser, tree and type check. Positions are bytes of the query.
 
-pub mod ast;
+pub(crate) mod ast;
 mod bounded;
 mod calls;
 mod check;
@@ -28,7 +28,7 @@ pub use json::tree_json;
 pub(crate) use literals::quote;
 pub use operators::{AggregateOp, BinaryOp};
 pub use outline::outline_json;
-pub use parser::{NESTING_MAX, QUERY_BYTES_MAX, SELECTORS_MAX, parse, parse_filter, parse_with};
+pub use parser::{SELECTORS_MAX, parse, parse_filter, parse_with};
 pub use pretty::pretty;
 
 /// An error in the text of a query.
@@ -59,7 +59,7 @@ impl ParseError {
 }
 
 /// Line and column, both from 1, of byte `at`.
-pub fn line_column(query: &str, at: usize) -> (usize, usize) {
+pub(crate) fn line_column(query: &str, at: usize) -> (usize, usize) {
     let before = &query.as_bytes()[..at.min(query.len())];
     let line = before.iter().filter(|b| **b == b'\n').count() + 1;
     let line_start = before.iter().rposition(|b| *b == b'\n').map_or(0, |i| i + 1);

@@ -263,7 +263,7 @@ impl Rule {
     }
 
     /// Whether an alert with these labels may be of this rule.
-    pub fn may_raise(&self, labels: &Labels) -> bool {
+    pub(crate) fn may_raise(&self, labels: &Labels) -> bool {
         self.alerting.as_ref().is_some_and(|alerting| {
             let mut fixed = alerting.labels.iter().filter(|(_, template)| template.is_plain());
             labels.get(ALERT_NAME) == Some(&self.name)

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::config::Config;
+use config::Config;
 use turmoil::Sim;
 
 use crate::error::SimulationError;

@@ -2,7 +2,7 @@
 //!
 //! A *run* is one cluster of the real node: it is founded, works under faults and load, recovers
 //! and comes to rest. The nodes run unchanged on simulated hosts with a simulated network, disk,
-//! clock and bucket, which they get through `node::env::Env`. Clients ([`workload`]) write and
+//! clock and bucket, which they get through `env::Env`. Clients ([`workload`]) write and
 //! query over HTTP. The [`history`] records what was sent, acknowledged and read, and
 //! [`invariants`] check it. `docs/dev/simulation.md` says what is and what is not simulated.
 //!

@@ -9,8 +9,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::tenants::limits_file::Limits;
 use proto::TenantName;
+use tenants::limits_file::Limits;
 
 use self::faults::{FAULTS, Fault};
 use self::history::History;

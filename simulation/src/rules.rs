@@ -10,7 +10,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::env::Alertmanager;
+use env::Alertmanager;
 use proto::TenantName;
 
 use self::alertmanager::Recorder;

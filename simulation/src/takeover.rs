@@ -1,5 +1,5 @@
 //! Replaces the operating system's random numbers and clocks in this process. Dependencies use them
-//! directly (keys of hashers, the `Date` header), and not through `node::env::Env`. The product
+//! directly (keys of hashers, the `Date` header), and not through `env::Env`. The product
 //! never links this; `tests/tests/black_box/restart.rs` checks that.
 
 #![allow(unsafe_code, reason = "these two symbols replace libc's")]

@@ -1,4 +1,4 @@
-//! The simulated parts that nodes get through `node::env::Env`.
+//! The simulated parts that nodes get through `env::Env`.
 
 pub mod clock;
 pub mod disk;

@@ -45,23 +45,25 @@ use source::Source;
 
 pub(crate) use foreign::{COPY_LABEL, NoTenant, is_own_source};
 pub use foreign::{ForeignBlocks, ForeignTenant};
-pub use local::{DELETION_SUFFIX, LOCAL_TABLES_BYTES_MAX, LocalBlocks};
+pub use local::{DELETION_SUFFIX, LocalBlocks};
 pub use meta::{
-    BlockFile, BlockMeta, BlockStats, Compaction, Downsample, EXTENSION, EXTENSION_CRC, IndexStats,
-    META_BYTES_MAX, META_FILE, SOURCE, ThanosMeta, is_tagged_as_import, tagged,
+    BlockFile, BlockMeta, BlockStats, Compaction, Downsample, IndexStats, META_FILE, ThanosMeta,
+    is_tagged_as_import, tagged,
 };
+pub(crate) use meta::{EXTENSION, META_BYTES_MAX};
 pub(crate) use meta::{
     is_tagged, is_tagged_as_backdated, tagged_as_backdated, tagged_as_import, ulid_text,
 };
-pub use plan::{SELECT_CHUNK_BYTES_MAX, SELECT_SERIES_MAX};
 pub use selections::{SelectionCache, SelectionCacheStats};
-pub use source::{FileSource, MemorySource, READ_BYTES_MAX, ReadAt};
+pub(crate) use source::FileSource;
+pub use source::{MemorySource, READ_BYTES_MAX, ReadAt};
 pub use time_file::TimeFile;
+pub(crate) use writer::samples_of;
 pub use writer::{BlockSpec, BlockWriter, CREATION_SUFFIX, write_block};
-pub(crate) use writer::{MergedSymbols, MergedWriter, publish, samples_of};
+pub(crate) use writer::{MergedSymbols, MergedWriter, publish};
 
 /// Most chunk segments of a block.
-pub const SEGMENTS_MAX: usize = 100_000;
+pub(crate) const SEGMENTS_MAX: usize = 100_000;
 
 /// Settings for reading blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -129,7 +131,7 @@ impl Block {
     }
 
     /// Bytes of memory that the open block takes.
-    pub fn tables_bytes(&self) -> usize {
+    pub(crate) fn tables_bytes(&self) -> usize {
         self.reader.tables_bytes()
     }
 
@@ -140,7 +142,10 @@ impl Block {
     }
 
     /// [`Block::select`], packed.
-    pub fn select_packed(&self, selection: &Selection) -> Result<PackedSeries, StorageError> {
+    pub(crate) fn select_packed(
+        &self,
+        selection: &Selection,
+    ) -> Result<PackedSeries, StorageError> {
         at_once(self.reader.select(selection))
     }
 

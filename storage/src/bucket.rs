@@ -13,10 +13,10 @@ mod deleted;
 mod digests;
 pub(crate) mod imported;
 mod index;
+mod index_owner;
 mod listing;
 mod marks;
 mod origin;
-mod index_owner;
 mod owner;
 pub(crate) mod pages;
 mod private_list;
@@ -47,8 +47,8 @@ pub use deleted::plan::{Removal, RemovalRules, RemovalStep, Trash, TrashReason};
 pub use deleted::{DeletedBlock, DeletedTenants};
 pub use digests::Digests;
 pub use index::BucketIndex;
-pub use listing::{ListedBlock, Listing};
 pub use index_owner::IndexOwner;
+pub use listing::{ListedBlock, Listing};
 pub use owner::{FoundMarker, Marker, belongs_to, owners, take_over};
 pub use pages::disk::DiskPages;
 pub use private_list::PrivateList;
@@ -56,9 +56,7 @@ pub use readable::Refreshed;
 pub use records::ClusterRecord;
 pub use retention::{LocalBlock, deletable};
 pub use saved::{ListKey, SavedLists};
-pub use upload::{
-    DELETION_MARK_FILE, Uploaded, delete_block, is_marked, is_shipped, mark_for_deletion, upload,
-};
+pub use upload::{DELETION_MARK_FILE, Uploaded, delete_block, is_marked, is_shipped, upload};
 pub use verify::{Fault, verify_bucket};
 
 /// Where a node keeps copies of what the bucket has.

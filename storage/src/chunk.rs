@@ -44,11 +44,12 @@ pub(crate) use histogram::encoder::{
 };
 pub use histogram::{ENCODING_FLOAT_HISTOGRAM, ENCODING_HISTOGRAM, HistogramIter, has_histograms};
 pub(crate) use join::join_floats;
-pub use merge::merge_chunks;
+pub(crate) use merge::merge_chunks;
 pub use samples::{Value, for_each_sample};
 pub use writer::ChunkWriter;
-pub use xor::{ChunkFull, XOR_HEADER_BYTES, XOR_SAMPLE_BYTES_MAX, XOR_SAMPLES_MAX, XorState};
-pub use xor2::{ENCODING_XOR2, Xor2Iter};
+pub(crate) use xor::XOR_HEADER_BYTES;
+pub use xor::{ChunkFull, XOR_SAMPLE_BYTES_MAX, XorState};
+pub(crate) use xor2::{ENCODING_XOR2, Xor2Iter};
 
 /// Longest chunk that is accepted, in bytes. 65,535 samples of 145 bits take less.
 pub const CHUNK_BYTES_MAX: usize = 2 << 20;
@@ -125,13 +126,13 @@ fn unreadable(encoding: u8) -> ChunkError {
 
 /// Builds an XOR chunk in its own buffer. The head uses [`XorState`] with memory of its slab.
 #[derive(Default, Debug)]
-pub struct XorEncoder {
+pub(crate) struct XorEncoder {
     state: XorState,
     bytes: Vec<u8>,
 }
 
 impl XorEncoder {
-    /// Appends a sample. Fails only when the chunk has [`XOR_SAMPLES_MAX`].
+    /// Appends a sample. Fails only when the chunk has [`xor::XOR_SAMPLES_MAX`].
     pub fn append(&mut self, timestamp_ms: i64, value: f64) -> Result<(), ChunkFull> {
         self.bytes.resize(self.state.len_bytes() + XOR_SAMPLE_BYTES_MAX, 0);
         self.state.append(&mut self.bytes, timestamp_ms, value)
@@ -140,11 +141,6 @@ impl XorEncoder {
     /// Samples so far.
     pub fn samples(&self) -> u16 {
         self.state.samples
-    }
-
-    /// Length of the chunk so far.
-    pub fn len_bytes(&self) -> usize {
-        self.state.len_bytes()
     }
 
     /// The encoded chunk.

@@ -85,8 +85,8 @@ pub use memory::{CUT_PERCENT, MemoryUse};
 pub use metadata::MetadataAppended;
 pub use metric_limits::{LimitedMetric, MetricLimit, MetricLimits, MetricRefusal};
 pub use options::{
-    FRAME_LABEL_BYTES_MAX, HeadOptions, PARTITIONS_MAX, ReplayProgress, ReplayThreads,
-    SEGMENT_BYTES_MIN, SERIES_CLOSED_CHUNKS_MAX,
+    HeadOptions, PARTITIONS_MAX, ReplayProgress, ReplayThreads, SEGMENT_BYTES_MIN,
+    SERIES_CLOSED_CHUNKS_MAX,
 };
 pub use owner::HeadOwner;
 pub use parts::PartId;

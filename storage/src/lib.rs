@@ -3,10 +3,11 @@
 
 pub mod block;
 pub mod bucket;
-pub mod budget;
+mod budget;
 pub mod changes;
 pub mod chunk;
 pub mod cut;
+pub mod damage;
 pub mod erase;
 mod error;
 pub mod head;

@@ -24,9 +24,9 @@ mod gcs;
 mod http;
 mod key_rotation;
 mod keys;
+mod legacy;
 mod link;
 mod lists;
-mod prefix;
 mod s3;
 mod tls;
 mod tokens;
@@ -51,7 +51,7 @@ use directory::Directory;
 use gcs::GcsOptions;
 use key_rotation::Reopening;
 use keys::Section;
-use prefix::{TwoPrefixes, folder_of};
+use legacy::TwoPrefixes;
 use s3::S3Options;
 use variables::Variables;
 
@@ -60,7 +60,7 @@ pub(crate) use lists::FOLDER_OBJECT;
 pub use s3::S3Config;
 
 /// Longest configuration that is read, bytes.
-pub const OBJSTORE_YAML_BYTES_MAX: usize = 64 << 10;
+pub(crate) const OBJSTORE_YAML_BYTES_MAX: usize = 64 << 10;
 
 /// A text that [`fmt::Debug`] does not print.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub struct Secret(String);
 
 impl Secret {
     /// The text itself.
-    pub fn reveal(&self) -> &str {
+    pub(crate) fn reveal(&self) -> &str {
         &self.0
     }
 }
@@ -426,6 +426,14 @@ fn read_file(path: &str) -> std::io::Result<Vec<u8>> {
     }
     Ok(bytes)
 }
+
+/// The folder of a prefix. Empty parts, `.` and control characters cannot be kept as typed.
+fn folder_of(prefix: &str) -> ObjectPath {
+    ObjectPath::parse(prefix).unwrap_or_else(|_| ObjectPath::from(prefix))
+}
+
+/// Folder in which each cluster has one of its own.
+const CLUSTERS: &str = "granary";
 
 #[cfg(test)]
 mod tests;

@@ -357,7 +357,7 @@ impl PackedGroup {
     }
 
     /// Series `index`. Its chunks share the group's bytes.
-    pub fn series_chunks(&self, index: usize, pairs: &PackedPairs) -> SeriesChunks {
+    pub(crate) fn series_chunks(&self, index: usize, pairs: &PackedPairs) -> SeriesChunks {
         SeriesChunks {
             tenant: self.tenant.clone(),
             id: self.series[index].id,
@@ -367,7 +367,7 @@ impl PackedGroup {
     }
 
     /// Chunks of series `index`, sorted by time. They share the group's bytes.
-    pub fn shared_chunks(&self, index: usize) -> Vec<Chunk> {
+    pub(crate) fn shared_chunks(&self, index: usize) -> Vec<Chunk> {
         self.chunks_of(index)
             .iter()
             .map(|chunk| Chunk {

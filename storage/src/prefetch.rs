@@ -3,7 +3,7 @@
 /// Loads the cache line of `place` without waiting for it. Only x86-64 has a stable intrinsic for
 /// that; elsewhere appends are slower.
 #[inline(always)]
-pub fn prefetch<T>(place: &T) {
+pub(crate) fn prefetch<T>(place: &T) {
     prefetch_at(std::ptr::from_ref(place).cast());
 }
 
@@ -22,7 +22,7 @@ fn prefetch_at(place: *const u8) {
 
 /// Loads the first cache lines of `items`. The processor finds further ones by itself.
 #[inline(always)]
-pub fn prefetch_all<T>(items: &[T]) {
+pub(crate) fn prefetch_all<T>(items: &[T]) {
     let start = items.as_ptr().cast::<u8>();
     for line in 0..size_of_val(items).div_ceil(64).min(4) {
         prefetch_at(start.wrapping_add(64 * line));
@@ -31,7 +31,7 @@ pub fn prefetch_all<T>(items: &[T]) {
 
 /// Loads all cache lines of a struct.
 #[inline(always)]
-pub fn prefetch_whole<T>(place: &T) {
+pub(crate) fn prefetch_whole<T>(place: &T) {
     let start = std::ptr::from_ref(place).cast::<u8>();
     for line in 0..size_of::<T>().div_ceil(64) {
         prefetch_at(start.wrapping_add(64 * line));

@@ -20,8 +20,8 @@ mod reads;
 #[path = "tidy/routes.rs"]
 mod routes;
 
-/// Our crates with those of ours that each may depend on; the arrows of ARCHITECTURE.md.
-const ARROWS: [(&str, &[&str]); 11] = [
+/// Our crates outside of `node`, with those of ours that each may depend on; see ARCHITECTURE.md.
+const ARROWS: [(&str, &[&str]); 9] = [
     ("tests/features", &[]),
     ("proto", &[]),
     ("journal", &[]),
@@ -30,8 +30,6 @@ const ARROWS: [(&str, &[&str]); 11] = [
     ("query", &["proto"]),
     ("rules", &["proto", "query"]),
     ("otlp", &["proto"]),
-    ("node", &["proto", "journal", "cluster", "storage", "query", "rules", "otlp"]),
-    ("simulation", &["proto", "journal", "cluster", "storage", "query", "node"]),
     ("tests", &["proto"]),
 ];
 
@@ -41,17 +39,12 @@ struct Door {
     paths: &'static [&'static str],
 }
 
-/// The doors of ARCHITECTURE.md. `run.rs` puts the node together, so it meets most of them.
+/// The doors of ARCHITECTURE.md. Cargo keeps each dependency out of the crates that do not name it.
 const DOORS: [Door; 6] = [
-    Door { words: &["ractor::"], paths: &["node/src/actors"] },
+    Door { words: &["ractor::"], paths: &["node/actors/"] },
     Door {
         words: &["actix_web::", "actix_http::", "actix_rt::"],
-        paths: &[
-            "node/src/http",
-            "node/src/server",
-            "node/src/run",
-            "simulation/src/world/http.rs",
-        ],
+        paths: &["node/api/", "node/env/src/server", "node/run/", "simulation/src/world/http.rs"],
     },
     Door { words: &["openraft::"], paths: &["cluster/src/raft"] },
     Door { words: &["sled::"], paths: &["cluster/src/kv/sled_store.rs"] },
@@ -70,11 +63,12 @@ const DOORS: [Door; 6] = [
             "cluster/src/tasks/",
             "cluster/src/wire.rs",
             // The net seam, connections to peers, the service for them, reading from them.
-            "node/src/env",
-            "node/src/peer",
-            "node/src/read",
+            "node/env/",
+            "node/api/src/peer",
+            "node/read/",
+            "node/client/src/peers.rs",
             // The StoreAPI.
-            "node/src/thanos",
+            "node/api/src/thanos",
             // The net seam of simulated hosts.
             "simulation/src/world/",
         ],
@@ -88,7 +82,7 @@ const DOORS: [Door; 6] = [
             "rand::rng()",
         ],
         // The command line measures no node: its clock does not have to be the seam.
-        paths: &["node/src/env", "node/src/threads", "node/src/main.rs", "tests/src/clock.rs"],
+        paths: &["node/env/", "node/src/main.rs", "tests/src/clock.rs"],
     },
 ];
 
@@ -161,9 +155,17 @@ fn names(line: &str, word: &str) -> bool {
     })
 }
 
+/// The folders of the workspace's crates.
+fn members() -> Vec<String> {
+    let manifest = std::fs::read_to_string(repository().join("Cargo.toml")).expect("a workspace");
+    let list = manifest.split("members = [").nth(1).and_then(|rest| rest.split(']').next());
+    list.expect("members").split('"').skip(1).step_by(2).map(str::to_owned).collect()
+}
+
 #[test]
 fn crates_depend_along_the_arrows_only() {
-    let ours = ARROWS.map(|(name, _)| name);
+    let members = members();
+    let ours = Vec::from_iter(members.iter().filter_map(|folder| folder.rsplit('/').next()));
     let mut wrong = Vec::new();
     for (folder, allowed) in ARROWS {
         let path = repository().join(folder).join("Cargo.toml");
@@ -178,11 +180,11 @@ fn crates_depend_along_the_arrows_only() {
 }
 
 #[test]
-fn every_crate_is_known_here() {
-    let manifest = std::fs::read_to_string(repository().join("Cargo.toml")).expect("a workspace");
-    let members = manifest.lines().find(|line| line.starts_with("members")).expect("members");
-    let known = ARROWS.iter().filter(|(folder, _)| members.contains(&format!("\"{folder}\"")));
-    assert_eq!(known.count(), members.matches('"').count() / 2, "{members}");
+fn every_crate_is_in_the_architecture() {
+    let page = std::fs::read_to_string(repository().join("ARCHITECTURE.md")).unwrap();
+    let mut missing = members();
+    missing.retain(|folder| folder != "tests/features" && !page.contains(&format!("\n{folder} ")));
+    assert_none("add these crates to the list in ARCHITECTURE.md", missing);
 }
 
 #[test]
@@ -369,7 +371,7 @@ fn links_between_documents_lead_somewhere() {
 fn the_architecture_names_files_that_are_there() {
     let pages = ["ARCHITECTURE.md", "CONTRIBUTING.md", "docs/dev/code-map.md"];
     let text = pages.map(|page| std::fs::read_to_string(repository().join(page)).unwrap()).concat();
-    let folders = ARROWS.map(|(name, _)| format!("{name}/"));
+    let folders = Vec::from_iter(members().into_iter().map(|name| name + "/"));
     let mut missing = Vec::new();
     for word in text.split(['`', ' ', '\n', ';', ',']) {
         let is_path = folders.iter().any(|folder| word.starts_with(folder));

@@ -48,7 +48,7 @@ impl Identity {
     }
 
     /// Refuses a caller that runs on an old copy of its disk.
-    pub fn check_caller(&self, header: &Header) -> std::result::Result<NodeId, Status> {
+    pub(crate) fn check_caller(&self, header: &Header) -> std::result::Result<NodeId, Status> {
         let node = NodeId(header.node_id);
         let known = self.incarnations.of(node);
         if known > Incarnation(header.incarnation) && !planted!("trust-old-disk") {
@@ -68,7 +68,7 @@ impl Identity {
     }
 
     /// Whether a node says that it has a later incarnation than this node knows.
-    pub fn is_news(&self, node: NodeId, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_news(&self, node: NodeId, incarnation: Incarnation) -> bool {
         node != self.node_id() && incarnation > self.incarnations.of(node)
     }
 
@@ -96,7 +96,7 @@ impl Identity {
     }
 
     /// Waits until a call raises a question. Only one task may wait.
-    pub async fn questioned(&self) {
+    pub(crate) async fn questioned(&self) {
         self.questioned.notified().await;
     }
 
@@ -116,7 +116,7 @@ impl Identity {
     }
 
     /// Ends the question, because other nodes denied it.
-    pub fn dismiss(&self, question: Question) -> Result<()> {
+    pub(crate) fn dismiss(&self, question: Question) -> Result<()> {
         self.change(|r| {
             if r.question == Some(question) {
                 r.question = None;
@@ -125,7 +125,7 @@ impl Identity {
     }
 
     /// Checks that no question is open: an old copy of a disk lacks the latest votes.
-    pub fn check_may_vote(&self) -> Result<()> {
+    pub(crate) fn check_may_vote(&self) -> Result<()> {
         let Some(Question { by, .. }) = self.question() else { return Ok(()) };
         Err(ClusterError::Unavailable(format!(
             "this node does not vote before it knows whether its disk is an old copy, as node {by} \
@@ -136,7 +136,7 @@ impl Identity {
     /// Checks whether `node` refused a call because it knows a later incarnation of this node than
     /// this node has reached. A refusal by another node, which may have the address now, does not
     /// count.
-    pub fn refused_by(&self, node: NodeId, status: &Status) {
+    pub(crate) fn refused_by(&self, node: NodeId, status: &Status) {
         if number_in(status, REFUSING_NODE) != Some(node.0) {
             return;
         }

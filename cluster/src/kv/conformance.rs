@@ -3,7 +3,7 @@
 use super::{KEY_BYTES_MAX, KeyValue, Op};
 
 /// Runs the whole suite on an empty store.
-pub fn check_all(store: &dyn KeyValue) {
+pub(crate) fn check_all(store: &dyn KeyValue) {
     keys_are_set_and_removed(store);
     scans_are_ordered_and_bounded(store);
     batches_apply_in_order(store);

@@ -22,7 +22,7 @@ const OUTVOTING_MIN: usize = 3;
 
 /// Cluster time, as the leader computes it.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ClusterClock {
+pub(crate) struct ClusterClock {
     last: Option<(i64, Instant)>,
     is_running: bool,
     /// Whether most of three or more clocks have matched this time.
@@ -43,14 +43,9 @@ impl ClusterClock {
         }
     }
 
-    /// Cluster time now, given the voters' clocks as of now. Without any clock it stops.
-    pub fn advance(&mut self, now: Instant, clocks_ms: &mut [i64]) -> Option<i64> {
-        self.advance_among(now, clocks_ms, &[])
-    }
-
-    /// The same, given also the clocks of the nodes that do not vote. They can keep fewer than
-    /// three voters from moving the time, but never move it themselves.
-    pub(crate) fn advance_among(
+    /// Cluster time now, given the clocks of the voters and of the other nodes. Without a voter
+    /// it stops. The others can keep fewer than three voters from moving it, but never move it.
+    pub(crate) fn advance(
         &mut self,
         now: Instant,
         voters_ms: &mut [i64],
@@ -136,7 +131,7 @@ mod tests {
     async fn time_is_monotone_and_at_most_twice_real_speed() {
         let start = Instant::now();
         let mut clock = ClusterClock::default();
-        assert_eq!(clock.advance(start, &mut []), None);
+        assert_eq!(clock.advance(start, &mut [], &[]), None);
         for (second, clocks, expected) in [
             (0, vec![100_000, 5_000_000, 101_000], 101_000), // one wild clock does not matter
             (1, vec![100_000, 101_000], 101_000),            // not beyond the later of two
@@ -148,7 +143,7 @@ mod tests {
         ] {
             let mut clocks = clocks;
             let now = start + Duration::from_secs(second);
-            assert_eq!(clock.advance(now, &mut clocks), Some(expected), "at {second} s");
+            assert_eq!(clock.advance(now, &mut clocks, &[]), Some(expected), "at {second} s");
         }
     }
 
@@ -166,13 +161,13 @@ mod tests {
             for (voters, others) in table {
                 let start = Instant::now();
                 let mut clock = ClusterClock::default();
-                clock.advance(start, &mut [1_000_000; 3]);
+                clock.advance(start, &mut [1_000_000; 3], &[]);
                 for round in 1..1_000 {
                     let passed = Duration::from_micros(round * 1_000_700);
                     let true_ms = 1_000_000 + passed.as_millis() as i64;
                     let [mut voters_ms, others_ms] = [voters, others]
                         .map(|all| Vec::from_iter(all.iter().map(|ms| true_ms + ms)));
-                    let time = clock.advance_among(start + passed, &mut voters_ms, &others_ms);
+                    let time = clock.advance(start + passed, &mut voters_ms, &others_ms);
                     assert_eq!(time, Some(true_ms), "{voters:?} and {others:?} in round {round}");
                 }
             }
@@ -194,7 +189,8 @@ mod tests {
             for second in 0..=62 {
                 let offsets = if second < 2 { first } else { &then };
                 let mut clocks = Vec::from_iter(offsets.iter().map(|ms| second * 1_000 + ms));
-                let time = clock.advance(start + Duration::from_secs(second as u64), &mut clocks);
+                let time =
+                    clock.advance(start + Duration::from_secs(second as u64), &mut clocks, &[]);
                 assert_eq!(time > Some(LATER), jumps && second == 62, "{then:?} at {second} s");
             }
         }
@@ -211,10 +207,10 @@ mod tests {
             if is_followed {
                 clock.follow(0, start);
             }
-            clock.advance(start, &mut [0, behind_ms]);
+            clock.advance(start, &mut [0, behind_ms], &[]);
             let times = (1..=62).map(|second| {
                 let mut clocks = [0, behind_ms, behind_ms].map(|ms| second * 1_000 + ms);
-                clock.advance(start + Duration::from_secs(second as u64), &mut clocks)
+                clock.advance(start + Duration::from_secs(second as u64), &mut clocks, &[])
             });
             assert_eq!(times.max().flatten() > Some(behind_ms), jumps, "{behind_ms}");
         }
@@ -228,8 +224,8 @@ mod tests {
         clock.follow(50_000, start);
         clock.follow(48_000, start);
         let later = start + Duration::from_secs(5);
-        assert_eq!(clock.advance(later, &mut [40_000]), Some(50_000));
+        assert_eq!(clock.advance(later, &mut [40_000], &[]), Some(50_000));
         clock.follow(70_000, later);
-        assert_eq!(clock.advance(later, &mut [60_000]), Some(50_000), "it runs by itself");
+        assert_eq!(clock.advance(later, &mut [60_000], &[]), Some(50_000), "it runs by itself");
     }
 }

@@ -16,7 +16,7 @@ use crate::wire::{Grant, Heartbeat, HeartbeatReply, Reached};
 
 /// The heartbeats of a leader in one term.
 #[derive(Debug)]
-pub struct Heartbeats {
+pub(crate) struct Heartbeats {
     term: u64,
     /// Last round before this term; ours are numbered from here.
     last_round_before: u64,
@@ -302,7 +302,7 @@ impl Heartbeats {
             let some = recent.clone().filter(|(id, _)| voters.contains(id) == votes);
             Vec::from_iter(some.map(|(_, heard)| heard.wall_ms_at(now)))
         });
-        self.clock.advance_among(now, &mut voters_ms, &others_ms)
+        self.clock.advance(now, &mut voters_ms, &others_ms)
     }
 
     /// Begins a grace period if the leader has paused, because it asked nobody in that time.

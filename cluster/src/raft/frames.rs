@@ -17,7 +17,7 @@ use super::types::{Entry, LogId, Vote};
 use crate::error::{ClusterError, Result};
 
 /// Stream of the Raft log within its journal.
-pub const STREAM: u32 = 0;
+pub(crate) const STREAM: u32 = 0;
 /// Format of the frames.
 const VERSION: u8 = 1;
 const KIND_VOTE: u8 = 1;
@@ -52,7 +52,7 @@ impl LogImage {
     }
 
     /// Removes entries from `index` on.
-    pub fn truncate_from(&mut self, index: u64) {
+    pub(crate) fn truncate_from(&mut self, index: u64) {
         self.entries.split_off(&index);
     }
 
@@ -103,27 +103,27 @@ pub enum Frame {
 }
 
 /// Bytes of a vote frame.
-pub fn vote(vote: &Vote) -> io::Result<Vec<u8>> {
+pub(crate) fn vote(vote: &Vote) -> io::Result<Vec<u8>> {
     encode(KIND_VOTE, vote)
 }
 
 /// Bytes of a committed frame.
-pub fn committed(id: &Option<LogId>) -> io::Result<Vec<u8>> {
+pub(crate) fn committed(id: &Option<LogId>) -> io::Result<Vec<u8>> {
     encode(KIND_COMMITTED, id)
 }
 
 /// Bytes of an entry frame.
-pub fn entry(entry: &Entry) -> io::Result<Vec<u8>> {
+pub(crate) fn entry(entry: &Entry) -> io::Result<Vec<u8>> {
     encode(KIND_ENTRY, entry)
 }
 
 /// Bytes of a truncate frame.
-pub fn truncate(index: u64) -> io::Result<Vec<u8>> {
+pub(crate) fn truncate(index: u64) -> io::Result<Vec<u8>> {
     encode(KIND_TRUNCATE, &index)
 }
 
 /// Bytes of an image frame.
-pub fn image(image: &LogImage) -> io::Result<Vec<u8>> {
+pub(crate) fn image(image: &LogImage) -> io::Result<Vec<u8>> {
     encode(KIND_IMAGE, image)
 }
 
@@ -158,7 +158,7 @@ fn parse<T: DeserializeOwned>(json: &[u8]) -> std::result::Result<T, String> {
 
 /// Collects the frames of a replay.
 #[derive(Debug, Default)]
-pub struct Replay {
+pub(crate) struct Replay {
     frames: Vec<(Position, Frame)>,
 }
 
@@ -211,7 +211,7 @@ impl Replay {
 
 /// Result of a replay.
 #[derive(Debug)]
-pub struct Replayed {
+pub(crate) struct Replayed {
     /// The log up to the first damage, with the last vote.
     pub log: LogImage,
     /// The last acknowledged entry, if the log lost it.

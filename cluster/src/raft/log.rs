@@ -36,7 +36,7 @@ const SPARE_SEGMENTS_MAX: usize = 1;
 const APPEND_BYTES: usize = 64 << 10;
 
 /// Time between two attempts while the disk is full.
-pub const FULL_DISK_RETRY: Duration = Duration::from_millis(200);
+pub(crate) const FULL_DISK_RETRY: Duration = Duration::from_millis(200);
 
 /// The file of the mark, beside the journal's directory.
 const MARK_NAME: &str = "acknowledged";
@@ -128,7 +128,7 @@ impl RaftLog {
     }
 
     /// The last entry that this log acknowledged and lost; `None` if nothing is lost.
-    pub fn lost_through(&self) -> Option<LogId> {
+    pub(crate) fn lost_through(&self) -> Option<LogId> {
         *self.shared.lost_through.lock()
     }
 
@@ -159,7 +159,7 @@ impl RaftLog {
     }
 
     /// Whether nothing was ever written.
-    pub fn is_pristine(&self) -> bool {
+    pub(crate) fn is_pristine(&self) -> bool {
         *self.shared.image.lock() == LogImage::default()
     }
 

@@ -84,7 +84,7 @@ impl Machine {
     }
 
     /// Changes of the index of the last applied entry; 0 before the first.
-    pub fn watch_index(&self) -> watch::Receiver<u64> {
+    pub(crate) fn watch_index(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
 

@@ -29,7 +29,7 @@ pub struct Mark {
 }
 
 #[derive(Debug)]
-pub struct MarkFile {
+pub(crate) struct MarkFile {
     written: Mutex<(SlotFile, Option<Mark>)>,
 }
 

@@ -26,7 +26,7 @@ const LINK_BYTES_PER_S_MIN: u32 = 125_000;
 
 /// A snapshot on the wire; its image follows.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct SnapshotMessage {
+pub(crate) struct SnapshotMessage {
     /// The leader's vote.
     pub vote: Vote,
     /// The last entry and the membership of the image.

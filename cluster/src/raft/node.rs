@@ -148,30 +148,30 @@ impl RaftNode {
     }
 
     /// Changes of the index of the last applied entry; 0 before the first.
-    pub fn watch_index(&self) -> watch::Receiver<u64> {
+    pub(crate) fn watch_index(&self) -> watch::Receiver<u64> {
         self.machine.watch_index()
     }
 
     /// Whether nothing was ever written to the log.
-    pub fn is_pristine(&self) -> bool {
+    pub(crate) fn is_pristine(&self) -> bool {
         self.log.is_pristine()
     }
 
     /// The term this node leads, as far as it knows. A partitioned leader still thinks so: check
     /// for a quorum before acting.
-    pub fn leading(&self) -> Option<u64> {
+    pub(crate) fn leading(&self) -> Option<u64> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.state.is_leader().then(|| metrics.vote.leader_id().term)
     }
 
     /// The latest term in which this node voted or which it follows, as it is on disk.
-    pub fn stored_term(&self) -> u64 {
+    pub(crate) fn stored_term(&self) -> u64 {
         self.log.standing().vote.0
     }
 
     /// The term and the leader, as far as this node knows.
-    pub fn term_and_leader(&self) -> (u64, Option<NodeId>) {
+    pub(crate) fn term_and_leader(&self) -> (u64, Option<NodeId>) {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         (metrics.vote.leader_id().term, metrics.current_leader.map(NodeId))
@@ -186,12 +186,12 @@ impl RaftNode {
     }
 
     /// The voters of the last membership that this node applied.
-    pub fn applied_voters(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn applied_voters(&self) -> BTreeSet<NodeId> {
         self.machine.membership().voter_ids().map(NodeId).collect()
     }
 
     /// The nodes that have all of the log, or nearly all. Only the leader knows them.
-    pub fn up_to_date(&self) -> BTreeSet<NodeId> {
+    pub(crate) fn up_to_date(&self) -> BTreeSet<NodeId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let last = metrics.last_log_index.unwrap_or(0);
@@ -223,7 +223,7 @@ impl RaftNode {
     }
 
     /// Summary of the log, made by a walk over all entries in memory.
-    pub fn outline(&self) -> LogOutline {
+    pub(crate) fn outline(&self) -> LogOutline {
         let applied = self.machine.membership();
         self.log.with_image(|image| {
             let last = image.entries.values().rev().find_map(|entry| entry.get_membership());
@@ -237,12 +237,12 @@ impl RaftNode {
     }
 
     /// Hash of an entry with its content; `None` if the log does not have the entry (any more).
-    pub fn entry_hash(&self, index: u64) -> Option<u64> {
+    pub(crate) fn entry_hash(&self, index: u64) -> Option<u64> {
         self.log.entry_hash(index)
     }
 
     /// Makes these nodes the first voters. A repetition has no effect.
-    pub async fn initialise(&self, voters: &BTreeMap<NodeId, String>) -> Result<()> {
+    pub(crate) async fn initialise(&self, voters: &BTreeMap<NodeId, String>) -> Result<()> {
         let peers: BTreeMap<u64, Peer> =
             voters.iter().map(|(id, a)| (id.0, Peer { address: a.clone() })).collect();
         match self.raft.initialize(peers).await {
@@ -263,7 +263,7 @@ impl RaftNode {
     }
 
     /// Adds a node that follows the log and does not vote.
-    pub async fn add_learner(&self, id: NodeId, address: &str) -> Result<()> {
+    pub(crate) async fn add_learner(&self, id: NodeId, address: &str) -> Result<()> {
         let peer = Peer { address: address.to_owned() };
         let added = self.raft.add_learner(id.0, peer, false).await;
         added.map(|_| ()).map_err(|e| ClusterError::Unavailable(e.to_string()))
@@ -271,12 +271,12 @@ impl RaftNode {
 
     /// Makes these nodes the voters; they must follow the log already. Former voters become
     /// learners.
-    pub async fn set_voters(&self, ids: &BTreeSet<NodeId>) -> Result<()> {
+    pub(crate) async fn set_voters(&self, ids: &BTreeSet<NodeId>) -> Result<()> {
         self.change(ChangeMembers::ReplaceAllVoters(ids.iter().map(|id| id.0).collect())).await
     }
 
     /// Stops sending the log to these nodes. None of them may be a voter.
-    pub async fn remove_learners(&self, ids: &BTreeSet<NodeId>) -> Result<()> {
+    pub(crate) async fn remove_learners(&self, ids: &BTreeSet<NodeId>) -> Result<()> {
         self.change(ChangeMembers::RemoveNodes(ids.iter().map(|id| id.0).collect())).await
     }
 

@@ -99,7 +99,7 @@ impl Stored {
 }
 
 /// The cluster of the snapshot in a directory; `None` if there is no snapshot.
-pub fn cluster_of_snapshot(files: &Arc<dyn Files>, dir: &Path) -> Result<Option<ClusterId>> {
+pub(crate) fn cluster_of_snapshot(files: &Arc<dyn Files>, dir: &Path) -> Result<Option<ClusterId>> {
     let snapshot = SnapshotFile::new(files.clone(), dir.join(SNAPSHOT)).read()?;
     Ok(snapshot.and_then(|snapshot| snapshot.state.cluster_id))
 }

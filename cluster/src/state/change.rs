@@ -116,7 +116,7 @@ impl Change {
     }
 
     /// Approximate size of its payload, if that can be large.
-    pub fn large_bytes(&self) -> usize {
+    pub(crate) fn large_bytes(&self) -> usize {
         match self {
             Change::NextGeneration { .. }
             | Change::SwitchDomain { .. }

@@ -15,8 +15,8 @@ use super::{
     NodeSettings, Role, RulerReport, Secret, Times,
 };
 
-/// A change of the agreed state. This enum is released, so it gets no new variants or fields: new
-/// kinds of changes go into `state/change.rs`.
+/// A change of the agreed state. Stored logs have no tag for this enum, so new kinds of changes go
+/// into `state/change.rs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
     /// Names the cluster. The first one wins.
@@ -271,7 +271,7 @@ impl Command {
     }
 
     /// Whether only the leader may decide on it. It never comes from another node.
-    pub fn is_of_leader(&self) -> bool {
+    pub(crate) fn is_of_leader(&self) -> bool {
         match self {
             Command::Found { .. }
             | Command::MarkLost { .. }
@@ -315,7 +315,6 @@ impl Command {
     }
 
     /// The least [version](ClusterState::version) of the agreed state at which it may be written.
-    /// Nodes of earlier builds cannot read it.
     pub fn version(&self) -> u32 {
         match self {
             // Earlier builds would refuse what the others apply.

@@ -49,7 +49,7 @@ impl Flags {
 
 impl ClusterState {
     /// Whether all nodes record the copies and the endpoints that members ask for.
-    pub fn records_flags(&self) -> bool {
+    pub(crate) fn records_flags(&self) -> bool {
         self.version >= FLAGS_VERSION
     }
 

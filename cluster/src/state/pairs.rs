@@ -224,7 +224,7 @@ pub(super) mod tests {
         PairKey(format!("{tenant}/{name}"))
     }
 
-    pub fn begin(state: &mut ClusterState, key: &PairKey, server: &str) -> Answer {
+    pub(crate) fn begin(state: &mut ClusterState, key: &PairKey, server: &str) -> Answer {
         let term = PairTerm { server: server.to_owned(), ..PairTerm::default() };
         state.change_pair(key, &PairChange::Begin { term, pairs_max: 2 })
     }

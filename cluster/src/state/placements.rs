@@ -245,7 +245,7 @@ impl Hashring {
 
     /// The fewest nodes of a tenant: the owners of one shard, and a spare if an acknowledgement
     /// needs all of them.
-    pub fn smallest_set(&self) -> usize {
+    pub(crate) fn smallest_set(&self) -> usize {
         self.owners_count().max(self.write_copies() as usize + 1)
     }
 

@@ -148,7 +148,12 @@ impl Part {
     }
 
     /// The same from version 10 on, for the backup of the cluster `source`.
-    pub fn all_of(source: &str, backup: Option<&Backup>, lost: Times, delay_ms: i64) -> Vec<Part> {
+    pub(crate) fn all_of(
+        source: &str,
+        backup: Option<&Backup>,
+        lost: Times,
+        delay_ms: i64,
+    ) -> Vec<Part> {
         let mut delay_ms = delay_ms;
         if journal::planted!("outage-counts-as-delay") {
             delay_ms = 0;

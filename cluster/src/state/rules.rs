@@ -16,7 +16,7 @@ pub const RULES_BYTES_MAX: usize = 16 << 20;
 /// Most bytes of one stored group. Other entries of the Raft log wait while it is sent.
 pub const GROUP_BYTES_MAX: usize = 256 << 10;
 /// Longest name of a group or a namespace in bytes.
-pub const GROUP_NAME_BYTES_MAX: usize = 1 << 10;
+pub(crate) const GROUP_NAME_BYTES_MAX: usize = 1 << 10;
 
 /// The name of a group in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

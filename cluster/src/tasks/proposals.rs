@@ -127,7 +127,7 @@ impl Membership {
     }
 
     /// Appends a command to the Raft log, if this node leads.
-    pub async fn propose_here(&self, command: Change) -> Proposed {
+    pub(crate) async fn propose_here(&self, command: Change) -> Proposed {
         let limit = self.options.timings.propose_deadline / ATTEMPTS_MIN;
         if self.raft.leading().is_some() && !self.is_readable(&command, limit).await {
             let answer = Answer::Refused(EARLIER_BUILD.to_owned());

@@ -100,7 +100,7 @@ impl Membership {
 
     /// Asks a caller in the background, because its call brought news about members: anyone with
     /// the cluster's secret may have sent it in the caller's name.
-    pub fn ask_back(self: &Arc<Self>, caller: NodeId, address: Option<String>) {
+    pub(crate) fn ask_back(self: &Arc<Self>, caller: NodeId, address: Option<String>) {
         let Some(address) = address.or_else(|| self.address_of(caller)) else { return };
         if !self.asked.lock().insert(caller) {
             return;

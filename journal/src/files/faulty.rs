@@ -36,7 +36,7 @@ pub enum Operation {
 }
 
 /// Selects the paths of a fault.
-pub type PathFilter = Arc<dyn Fn(&Path) -> bool + Send + Sync>;
+pub(crate) type PathFilter = Arc<dyn Fn(&Path) -> bool + Send + Sync>;
 
 struct Failure {
     operation: Operation,

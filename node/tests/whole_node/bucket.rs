@@ -9,12 +9,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::{BucketConfig, CompactMode, Config, PeerTrust};
+use env::error::NodeError;
+use env::{Clients, Env, LoadedFiles, PeerTls};
 use journal::files::{Files, OsFiles};
-use node::NodeError;
-use node::config::{BucketConfig, CompactMode, Config, PeerTrust};
-use node::env::{Clients, Env, LoadedFiles, PeerTls};
-use node::run::Node;
 use proto::Labels;
+use run::Node;
 use serde_json::Value;
 use storage::block::{
     BlockMeta, BlockSpec, Compaction, LocalBlocks, META_FILE, ReadOptions, write_block,

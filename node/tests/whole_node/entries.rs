@@ -3,17 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::config::Config;
-use node::env::{Clients, Env, LoadedFiles, PeerTls, wall_clock_ms};
-use node::read::{QuerierError, TenantScope};
-use node::run::Node;
-use node::tenants::limits_file::Limits;
-use node::write::WriteError;
-use node::write::outcome::WriteOutcome;
+use config::Config;
+use env::{Clients, Env, LoadedFiles, PeerTls, wall_clock_ms};
 use proto::{Labels, TenantName};
 use query::QueryTimes;
 use query::json::Pieces;
+use read::{QuerierError, TenantScope};
+use run::Node;
+use tenants::limits_file::Limits;
 use tokio::sync::watch;
+use write::WriteError;
+use write::outcome::WriteOutcome;
 
 const LIMITS: &str = "
 write: {default: {request: {series_limit: 3, size_bytes_limit: 1000}}}

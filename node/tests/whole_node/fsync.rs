@@ -6,13 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::{Config, PeerTrust};
+use env::{Clients, Env, LoadedFiles, PeerTls};
 use journal::files::OsFiles;
 use journal::files::faulty::{Faults, FaultyFiles};
-use node::config::{Config, PeerTrust};
-use node::env::{Clients, Env, LoadedFiles, PeerTls};
-use node::run::Node;
 use proto::Labels;
 use proto::remote_write::RequestWriter;
+use run::Node;
 use tokio::sync::watch;
 
 /// Wait for an ack that must not come.

@@ -105,16 +105,6 @@ fn invalid_histograms_are_refused() {
     assert!(custom(&[1.0], &[1.0, 1.0, 1.0]).validate().is_err());
 }
 
-#[test]
-fn integer_counts_are_deltas() {
-    let histogram = integer::IntegerHistogram {
-        count: 6,
-        positive: (vec![Span { offset: 0, length: 3 }], vec![1, 1, 1]),
-        ..Default::default()
-    };
-    assert_eq!(histogram.to_float().unwrap().positive.counts(), [1.0, 2.0, 3.0]);
-}
-
 /// Offsets and lengths of spans, valid or not.
 fn any_spans() -> impl Strategy<Value = Vec<(i32, u32)>> {
     prop::collection::vec((prop_oneof![-20..20i32, any::<i32>()], 0..4u32), 0..4)

@@ -4,20 +4,20 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::automaton::{Automaton, matcher_tree, within_limits};
+use super::automaton::Automaton;
 use super::wildcards::Wildcards;
 use super::{MatchOp, MatchPlan, Matcher, MatcherError};
 
 /// Largest compiled regular expression in bytes. A list of names takes about 45 for each letter.
-pub const REGEX_BYTES_MAX: usize = 16 << 20;
+pub(crate) const REGEX_BYTES_MAX: usize = 16 << 20;
 /// Longest pattern that is compiled, in bytes.
-pub const PATTERN_BYTES_MAX: usize = 512 << 10;
+pub(crate) const PATTERN_BYTES_MAX: usize = 512 << 10;
 /// Most character classes of Unicode (`\pL`, `(?i)[à-ÿ]`) in a pattern. Each takes kilobytes.
-pub const CLASSES_MAX: usize = 1000;
+pub(crate) const CLASSES_MAX: usize = 1000;
 /// Most different compiled regular expressions in one query.
-pub const REGEXES_MAX: usize = 128;
+pub(crate) const REGEXES_MAX: usize = 128;
 /// Most bytes of all compiled regular expressions of one query.
-pub const REGEXES_BYTES_MAX: usize = 16 << 20;
+pub(crate) const REGEXES_BYTES_MAX: usize = 16 << 20;
 
 /// Makes the matchers of one query or of one call of a peer. Equal patterns are compiled once, and
 /// all patterns together take a bounded amount of memory.
@@ -121,14 +121,6 @@ fn alternatives(pattern: &str) -> Option<Vec<String>> {
     }
     literals.push(literal);
     Some(literals)
-}
-
-/// Checks that a pattern is a valid regular expression and small enough to be compiled.
-///
-/// # Errors
-/// As [`Regexes::matcher`].
-pub fn check_pattern(pattern: &str) -> Result<(), MatcherError> {
-    within_limits(pattern, |_| matcher_tree(pattern).map(|_| Some(())))
 }
 
 #[cfg(test)]

@@ -65,7 +65,7 @@ impl DurationOp {
     }
 
     /// Whether it is a function, not an operator.
-    pub fn is_function(self) -> bool {
+    pub(crate) fn is_function(self) -> bool {
         matches!(self, DurationOp::Min | DurationOp::Max)
     }
 

@@ -7,7 +7,7 @@ use super::parser::{Parser, Place};
 use super::{ParseError, Span};
 
 /// Most labels in a list.
-pub const LIST_LABELS_MAX: usize = 1000;
+pub(crate) const LIST_LABELS_MAX: usize = 1000;
 
 const fn grouping(expected: &'static str) -> Place {
     Place { context: "grouping opts", expected }

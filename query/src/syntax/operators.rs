@@ -59,7 +59,7 @@ impl BinaryOp {
     ];
 
     /// Finds an operator by its name, in any case.
-    pub fn from_name(name: &str) -> Option<BinaryOp> {
+    pub(crate) fn from_name(name: &str) -> Option<BinaryOp> {
         let found = Self::NAMES.iter().find(|(n, _)| n.eq_ignore_ascii_case(name));
         found.map(|(_, op)| *op)
     }
@@ -70,18 +70,18 @@ impl BinaryOp {
     }
 
     /// Whether it trims native histograms.
-    pub fn is_trim(self) -> bool {
+    pub(crate) fn is_trim(self) -> bool {
         matches!(self, BinaryOp::TrimUpper | BinaryOp::TrimLower)
     }
 
     /// Whether its result is a new metric, as it computes new values.
-    pub fn makes_metric(self) -> bool {
+    pub(crate) fn makes_metric(self) -> bool {
         use BinaryOp::*;
         matches!(self, Add | Sub | Mul | Div | Mod | Pow | Atan2 | BitAnd | BitOr | BitXor)
     }
 
     /// Whether it is a comparison.
-    pub fn is_comparison(self) -> bool {
+    pub(crate) fn is_comparison(self) -> bool {
         use BinaryOp::*;
         matches!(self, Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual)
     }
@@ -151,7 +151,7 @@ impl AggregateOp {
     ];
 
     /// Finds an operator by its name, in any case.
-    pub fn from_name(name: &str) -> Option<AggregateOp> {
+    pub(crate) fn from_name(name: &str) -> Option<AggregateOp> {
         let found = Self::NAMES.iter().find(|(n, _)| n.eq_ignore_ascii_case(name));
         found.map(|(_, op)| *op)
     }
@@ -161,7 +161,7 @@ impl AggregateOp {
     }
 
     /// Type of the first of two arguments, if it takes two.
-    pub fn param_type(self) -> Option<Type> {
+    pub(crate) fn param_type(self) -> Option<Type> {
         use AggregateOp::*;
         match self {
             Topk | Bottomk | Limitk | LimitRatio | Quantile => Some(Type::Scalar),

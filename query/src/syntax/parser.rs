@@ -9,9 +9,9 @@ use super::operators::{AggregateOp, BinaryOp};
 use super::{ParseError, Span, check};
 
 /// Deepest nesting of a query.
-pub const NESTING_MAX: usize = 150;
+pub(crate) const NESTING_MAX: usize = 150;
 /// Longest query in bytes.
-pub const QUERY_BYTES_MAX: usize = 1 << 20;
+pub(crate) const QUERY_BYTES_MAX: usize = 1 << 20;
 /// Most selectors in a query. Equal ones count separately.
 pub const SELECTORS_MAX: usize = 1000;
 

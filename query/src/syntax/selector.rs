@@ -9,7 +9,7 @@ use super::parser::{Parser, Place, SELECTORS_MAX};
 use super::{ParseError, Span};
 
 /// Most matchers in one selector.
-pub const MATCHERS_MAX: usize = 1000;
+pub(crate) const MATCHERS_MAX: usize = 1000;
 
 const fn matching(expected: &'static str) -> Place {
     Place { context: "label matching", expected }

@@ -3,6 +3,7 @@
 mod errors;
 mod printing;
 
+use super::parser::QUERY_BYTES_MAX;
 use super::*;
 use proptest::prelude::*;
 

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures::executor::block_on;
 use hyper::Method;
 use journal::files::memory::MemoryFiles;
-use node::backfill::{Backfill, Request, Surroundings};
 use proto::Labels;
+use ruler::backfill_client::{Backfill, Request, Surroundings};
 use storage::Chunk;
 use storage::import::{Importer, Progress};
 use storage::objstore::Bucket;
@@ -125,13 +125,13 @@ impl Run {
 
     /// Returns the number of stored blocks, if it came to its end.
     fn run_backfill(&mut self, tenant: &'static str, blocks_max: usize) -> Result<Option<usize>> {
-        let mut backfill = Backfill::default();
-        backfill.parameters = vec![
+        let parameters = vec![
             ("tenant", tenant.to_owned()),
             ("group", "fill".to_owned()),
             ("start", seconds(START_MS)),
             ("end", seconds(HISTORY_END_MS - 1)),
         ];
+        let backfill = Backfill { parameters, ..Backfill::default() };
         let site = &mut self.site;
         let mut command = Command { site, tenant, blocks_max, blocks: 0, fatal: None };
         let ended = backfill.run(&mut command);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::ClusterState;
+use config::{BucketConfig, Config};
 use journal::files::memory::MemoryFiles;
-use node::config::{BucketConfig, Config};
 
 use super::Result;
 use super::client::Client;

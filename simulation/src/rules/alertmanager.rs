@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
-use node::env::{Alertmanager, PostError};
+use env::{Alertmanager, PostError};
 use parking_lot::Mutex;
 use serde_json::Value;
 
@@ -69,11 +69,11 @@ impl Alertmanager for Recorder {
         Ok(())
     }
 
-    fn serves(&self, _tenant: &TenantName) -> bool {
+    fn serves(&self, _tenant: &proto::TenantName) -> bool {
         true
     }
 
-    fn relabel(&self, alerts: Vec<Labels>) -> Vec<Option<Labels>> {
+    fn relabel(&self, alerts: Vec<proto::Labels>) -> Vec<Option<proto::Labels>> {
         alerts.into_iter().map(Some).collect()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use node::env::Alertmanager;
+use env::Alertmanager;
 use query::functions::rfc3339;
 
 use super::alertmanager::{Message, Recorder};

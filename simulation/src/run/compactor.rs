@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;
 
+use blocks::shipping::kept_min;
+use config::Config;
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
-use node::blocks::shipping::kept_min;
-use node::config::Config;
 use storage::block::{BlockMeta, BlockSpec, Compaction, META_FILE, write_block};
 use storage::chunk::ChunkWriter;
 use ulid::Ulid;

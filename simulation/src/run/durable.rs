@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::Arc;
 
+use config::Config;
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
-use node::config::Config;
 use proto::SeriesId;
 use storage::StorageError;
 use storage::block::{Block, ReadOptions};

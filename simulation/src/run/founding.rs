@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node::config::{CompactConfig, CompactMode, Config};
-use node::tenants::limits_file::Limits;
+use config::{CompactConfig, CompactMode, Config};
 use proto::TenantName;
+use tenants::limits_file::Limits;
 
 use super::compactor::Compactor;
 use super::watching::Watch;

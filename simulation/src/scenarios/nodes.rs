@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use config::{Config, Given, Inputs, Layer, Origin};
 use hyper::Request;
 use hyper::http::request::Builder;
 use journal::files::Files;
 use journal::files::memory::MemoryFiles;
-use node::config::{Config, Given, Inputs, Layer, Origin};
 use proto::{Labels, TenantName};
 use serde_json::Value;
 use tests::bucket::Block;

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use env::{Kubernetes, KubernetesBody};
 use futures::{StreamExt, stream};
-use node::env::{Kubernetes, KubernetesBody};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::time::sleep;

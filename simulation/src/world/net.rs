@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use cluster::{Channel, ClusterError, Dial};
+use env::server::apps::HttpListener;
+use env::{Connection, GrpcListener, Kubernetes, Listen};
 use futures::{StreamExt, stream};
 use hyper_util::rt::TokioIo;
-use node::env::{Connection, GrpcListener, Kubernetes, Listen};
-use node::http::apps::HttpListener;
 use tonic::codegen::http::Uri;
 use tonic::transport::Endpoint;
 use turmoil::net::{TcpListener, TcpStream};

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use env::Threads;
 use futures::future::BoxFuture;
 use journal::Blocking;
-use node::env::Threads;
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep_until};
 

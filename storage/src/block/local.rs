@@ -32,7 +32,7 @@ const UPLOADED_FILE: &str = "uploaded-to";
 /// File with the time of [`LocalBlocks::kept_since_ms`].
 const KEPT_SINCE_FILE: &str = "kept-since";
 /// Most bytes of index tables in memory for the blocks of a data directory.
-pub const LOCAL_TABLES_BYTES_MAX: usize = 128 << 20;
+pub(crate) const LOCAL_TABLES_BYTES_MAX: usize = 128 << 20;
 /// Most blocks that are kept open: each has open files.
 const OPEN_BLOCKS_MAX: usize = 256;
 
@@ -351,7 +351,7 @@ impl LocalBlocks {
     }
 
     /// The selected series of each block that is not damaged, packed.
-    pub fn select_packed(
+    pub(crate) fn select_packed(
         &self,
         selection: &Selection,
     ) -> Result<Vec<(Ulid, PackedSeries)>, StorageError> {

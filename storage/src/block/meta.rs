@@ -14,13 +14,13 @@ use crate::StorageError;
 /// Name of the file.
 pub const META_FILE: &str = "meta.json";
 /// Largest `meta.json` that is read.
-pub const META_BYTES_MAX: u64 = 16 << 20;
+pub(crate) const META_BYTES_MAX: u64 = 16 << 20;
 /// `thanos.source` in blocks of granary, and in those of Thanos' receivers.
-pub const SOURCE: &str = "receive";
+pub(crate) const SOURCE: &str = "receive";
 /// Key of granary's section in `thanos.extensions`.
-pub const EXTENSION: &str = "granary";
+pub(crate) const EXTENSION: &str = "granary";
 /// Key of the checksum in `thanos.extensions`; see [`BlockMeta::seal`].
-pub const EXTENSION_CRC: &str = "granary_crc32c";
+pub(crate) const EXTENSION_CRC: &str = "granary_crc32c";
 
 /// Key of another one; see [`BlockMeta::seal_result`].
 const EXTENSION_RESULT_CRC: &str = "granary_result_crc32c";
@@ -258,7 +258,7 @@ impl BlockMeta {
 
     /// Whether the block has granary's section. A merged block may still have samples of others;
     /// see [`crate::bucket::ListedBlock::has_only_samples_of_nodes`].
-    pub fn is_of_nodes(&self) -> bool {
+    pub(crate) fn is_of_nodes(&self) -> bool {
         let extensions = self.thanos.as_ref().and_then(|thanos| thanos.extensions.as_ref());
         extensions.is_some_and(|sections| sections.get(EXTENSION).is_some())
     }
@@ -294,7 +294,7 @@ impl BlockMeta {
 
     /// Adds a checksum that shows this very block to be the result of a job of granary. Thanos
     /// copies it onto other blocks, where it is wrong.
-    pub fn seal_result(&mut self) {
+    pub(crate) fn seal_result(&mut self) {
         self.set_extension(EXTENSION_RESULT_CRC, self.result_crc().into());
     }
 

@@ -15,9 +15,9 @@ use crate::chunk::CHUNK_BYTES_MAX;
 use crate::packed::PackedSeries;
 
 /// Most series that a selection may take from a block.
-pub const SELECT_SERIES_MAX: usize = 10_000_000;
+pub(crate) const SELECT_SERIES_MAX: usize = 10_000_000;
 /// Most bytes of chunks that a selection may take from a block.
-pub const SELECT_CHUNK_BYTES_MAX: u64 = 4 << 30;
+pub(crate) const SELECT_CHUNK_BYTES_MAX: u64 = 4 << 30;
 
 /// A range of a segment that holds wanted chunks.
 #[derive(Debug, PartialEq, Eq)]

@@ -156,7 +156,7 @@ pub trait ReadAt: Send + Sync {
 }
 
 /// A file on a disk.
-pub struct FileSource {
+pub(crate) struct FileSource {
     file: Arc<dyn File>,
     name: String,
     size: u64,

@@ -30,7 +30,8 @@ use crate::series::{Chunk, ENCODING_XOR};
 use index::IndexBuilder;
 use segments::Segments;
 
-pub(crate) use merged::{MergedSymbols, MergedWriter, samples_of};
+pub(crate) use merged::samples_of;
+pub(crate) use merged::{MergedSymbols, MergedWriter};
 
 /// Suffix of a directory that is being written.
 pub const CREATION_SUFFIX: &str = ".tmp-for-creation";

@@ -133,12 +133,7 @@ impl Job {
         }
     }
 
-    /// A node's claim to the job: the node with the highest one does it.
-    pub fn weight(&self, node: u64) -> u128 {
-        Job::weight_at(&self.tenant, self.start_ms, node)
-    }
-
-    /// The same for any job on a tenant's blocks from this time on.
+    /// A node's claim to a job on a tenant's blocks from this time on. The highest one wins.
     pub fn weight_at(tenant: &str, start_ms: i64, node: u64) -> u128 {
         let range = start_ms.div_euclid(RANGE_MS);
         let key = [tenant.as_bytes(), &range.to_le_bytes()].concat();

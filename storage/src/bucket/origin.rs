@@ -31,7 +31,7 @@ pub(super) enum Origin {
 impl ListedBlock {
     /// Whether each sample of the block was on a node's disk. If not, queries read the block also
     /// for times that the nodes still have.
-    pub fn has_only_samples_of_nodes(&self) -> bool {
+    pub(crate) fn has_only_samples_of_nodes(&self) -> bool {
         self.is_of_nodes && (!self.is_merged() || self.origin == Some(Origin::Nodes))
     }
 

@@ -471,3 +471,17 @@ async fn a_block_whose_missing_file_comes_back_is_whole_again() {
     })
     .await;
 }
+
+/// Marks a block for deletion, as Thanos does. Readers ignore it after their next refresh.
+pub(super) async fn mark_for_deletion(
+    store: &dyn object_store::ObjectStore,
+    ulid: Ulid,
+    details: &str,
+    now_s: i64,
+) -> Result<(), StorageError> {
+    let mark = serde_json::json!({
+        "id": ulid.to_string(), "version": 1, "details": details, "deletion_time": now_s,
+    });
+    super::upload::put(store, &object_path(ulid, "deletion-mark.json"), mark.to_string().into())
+        .await
+}

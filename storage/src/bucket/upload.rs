@@ -267,19 +267,6 @@ pub(crate) async fn fetch_meta(
     Ok(meta)
 }
 
-/// Marks a block for deletion, as Thanos does. Readers ignore it after their next refresh.
-pub async fn mark_for_deletion(
-    store: &dyn ObjectStore,
-    ulid: Ulid,
-    details: &str,
-    now_s: i64,
-) -> Result<(), StorageError> {
-    let mark = serde_json::json!({
-        "id": ulid.to_string(), "version": 1, "details": details, "deletion_time": now_s,
-    });
-    put(store, &object_path(ulid, DELETION_MARK_FILE), Bytes::from(mark.to_string())).await
-}
-
 /// Deletes a block: first `meta.json`, so that nobody reads the rest, and the deletion mark last.
 pub async fn delete_block(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), StorageError> {
     delete_objects(store, objects_of(store, ulid).await?).await

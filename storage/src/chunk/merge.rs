@@ -12,7 +12,7 @@ const SMALL_HISTOGRAM_BYTES_MAX: usize = 512;
 
 /// Returns the samples of `chunks`, each once, in sorted chunks of the encodings 1 to 3 that do not
 /// touch. [`Value::cmp_copies`] decides between copies that differ.
-pub fn merge_chunks(mut chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError> {
+pub(crate) fn merge_chunks(mut chunks: Vec<Chunk>) -> Result<Vec<Chunk>, StorageError> {
     chunks.sort_unstable_by(|a, b| sort_key(a).cmp(&sort_key(b)));
     chunks.dedup();
     let mut output = ChunkWriter::default();

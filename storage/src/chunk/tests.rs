@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 
+use super::xor::XOR_SAMPLES_MAX;
 use super::*;
 
 fn encoded(samples: &[(i64, f64)]) -> Bytes {

@@ -14,11 +14,11 @@ use super::ChunkError;
 use super::bits::{BitReader, BitWriter, Ended, Scratch, Words};
 
 /// Bytes of the sample count in front of the bits.
-pub const XOR_HEADER_BYTES: usize = 2;
+pub(crate) const XOR_HEADER_BYTES: usize = 2;
 /// Most bytes by which one sample lengthens a chunk.
 pub const XOR_SAMPLE_BYTES_MAX: usize = 20;
 /// Most samples in one chunk; the count has 16 bits.
-pub const XOR_SAMPLES_MAX: u16 = u16::MAX;
+pub(crate) const XOR_SAMPLES_MAX: u16 = u16::MAX;
 
 /// `leading` of a state that has no window yet.
 const NO_WINDOW: u8 = 0xff;

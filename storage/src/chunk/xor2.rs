@@ -15,7 +15,7 @@ use super::xor::XoredFloat;
 use super::{ChunkError, check_length};
 
 /// Prometheus' encoding number.
-pub const ENCODING_XOR2: u8 = 4;
+pub(crate) const ENCODING_XOR2: u8 = 4;
 
 /// Bytes in front of the bits: the sample count and the byte about start timestamps.
 const HEADER_BYTES: usize = 3;
@@ -46,7 +46,7 @@ impl Starts {
 }
 
 /// Iterator over the `(timestamp_ms, value)` of an XOR2 chunk. It stops after the first error.
-pub struct Xor2Iter<'a> {
+pub(crate) struct Xor2Iter<'a> {
     reader: BitReader<'a>,
     count: u16,
     done: u16,

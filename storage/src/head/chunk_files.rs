@@ -34,7 +34,7 @@ const READ_BYTES_MAX: u64 = 256 << 10;
 type Recorder = Box<dyn Fn(i64) -> io::Result<()> + Send + Sync>;
 
 /// All chunk files of a head.
-pub struct ChunkFiles {
+pub(crate) struct ChunkFiles {
     files: Arc<dyn Files>,
     dir: PathBuf,
     live: Mutex<BTreeMap<PartId, Arc<ChunkFile>>>,
@@ -86,7 +86,7 @@ pub struct Place {
 
 /// Chunks to read once the partition is unlocked. They get adjacent ranges of one buffer.
 #[derive(Default)]
-pub struct ChunkReads {
+pub(crate) struct ChunkReads {
     files: Vec<Arc<ChunkFile>>,
     wanted: Vec<WantedChunk>,
     bytes: usize,
@@ -101,7 +101,7 @@ struct WantedChunk {
 
 /// The outcome of [`ChunkReads::run`].
 #[derive(Default)]
-pub struct ReadChunks {
+pub(crate) struct ReadChunks {
     pub buffer: Vec<u8>,
     /// Where the ranges of damaged chunks begin, ascending. Their damage is on record.
     pub lost: Vec<usize>,
@@ -298,7 +298,7 @@ impl ChunkFile {
         self.extent.lock().end
     }
 
-    pub fn accepts_chunks(&self) -> bool {
+    pub(crate) fn accepts_chunks(&self) -> bool {
         !self.is_short && !self.is_damaged.load(Ordering::SeqCst)
     }
 
@@ -320,7 +320,7 @@ impl ChunkFile {
     }
 
     /// Frees the space of writes that failed, which the journal may need.
-    pub fn discard_unsynced(&self) {
+    pub(crate) fn discard_unsynced(&self) {
         // If this fails too, the next spill or start overwrites them.
         let _ = self.handle().and_then(|file| file.set_len(self.end()));
     }

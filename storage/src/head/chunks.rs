@@ -15,18 +15,18 @@ use crate::series::{ChunkView, ENCODING_XOR};
 use proto::greater_value;
 
 /// Enough bytes for any chunk of [`CHUNK_SAMPLES_MAX`] samples.
-pub const CHUNK_BYTES: usize = 2304;
+pub(crate) const CHUNK_BYTES: usize = 2304;
 
 /// A spilled chunk begins before this offset of its file.
-pub const SPILLED_OFFSET_MAX: u64 = 255 << 32;
+pub(crate) const SPILLED_OFFSET_MAX: u64 = 255 << 32;
 
 /// A longer chunk stays in memory, so a damaged checkpoint cannot make a read allocate more.
-pub const SPILLED_BYTES_MAX: u32 = 1 << 20;
+pub(crate) const SPILLED_BYTES_MAX: u32 = 1 << 20;
 
 /// A closed chunk; 36 bytes.
 #[repr(C, packed(4))]
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Closed {
+pub(crate) struct Closed {
     pub min_ms: i64,
     /// Last timestamp minus the first; a chunk lies in one window.
     pub span_ms: u32,
@@ -81,7 +81,7 @@ fn samples_max(hot: &Hot) -> u8 {
 
 /// The frame whose samples are being applied.
 #[derive(Clone, Copy, Debug)]
-pub struct AppliedFrame {
+pub(crate) struct AppliedFrame {
     pub position: journal::Position,
     /// Cluster time when it was staged, as far as known.
     pub now_ms: i64,
@@ -419,7 +419,7 @@ fn scan(data: &[u8], t: i64, offer: &mut impl FnMut(u64)) {
 }
 
 /// Encodes ascending samples as an XOR chunk. Returns its length, first and last timestamp.
-pub fn encode_run(run: &[(PartIndex, i64, u64)], out: &mut [u8]) -> (usize, i64, i64) {
+pub(crate) fn encode_run(run: &[(PartIndex, i64, u64)], out: &mut [u8]) -> (usize, i64, i64) {
     let mut state = XorState::default();
     for (_, t, bits) in run {
         let appended = state.append(out, *t, f64::from_bits(*bits));

@@ -10,7 +10,7 @@ use crate::StorageError;
 use crate::series::{ChunkView, ENCODING_XOR};
 
 /// Kind of a frame with a [`proto::record`].
-pub const KIND_RECORD: u8 = 1;
+pub(crate) const KIND_RECORD: u8 = 1;
 const KIND_CLOSE: u8 = 2;
 const KIND_DROP: u8 = 3;
 const KIND_GONE: u8 = 4;
@@ -18,9 +18,9 @@ const KIND_CHECKPOINT: u8 = 5;
 const KIND_CHECKPOINT_SERIES: u8 = 6;
 const KIND_CHECKPOINT_END: u8 = 7;
 /// Kind of a frame with a [`proto::record::ShortRecord`].
-pub const KIND_SHORT_RECORD: u8 = 8;
+pub(crate) const KIND_SHORT_RECORD: u8 = 8;
 /// Kind of a frame with a [`super::packed_frame::PackedFrame`].
-pub const KIND_PACKED_SERIES: u8 = 9;
+pub(crate) const KIND_PACKED_SERIES: u8 = 9;
 
 /// A chunk in a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,7 +77,7 @@ pub enum Frame<'a> {
 
 impl Frame<'_> {
     /// Whether its epoch is [`super::Head::blocks_revision`]. Earlier releases write 0 there.
-    pub fn has_blocks_revision(&self) -> bool {
+    pub(crate) fn has_blocks_revision(&self) -> bool {
         matches!(self, Frame::Drop(_) | Frame::Checkpoint(_) | Frame::CheckpointEnd(_))
     }
 
@@ -143,20 +143,20 @@ impl Frame<'_> {
     }
 }
 
-pub fn malformed() -> StorageError {
+pub(crate) fn malformed() -> StorageError {
     StorageError::corrupt("a head frame", "its body makes no sense")
 }
 
-pub fn put_part(out: &mut Vec<u8>, part: &PartId) {
+pub(crate) fn put_part(out: &mut Vec<u8>, part: &PartId) {
     put_varint(out, part.window_start_ms);
     put_uvarint(out, u64::from(part.number));
 }
 
-pub fn take_part(rest: &mut &[u8]) -> Option<PartId> {
+pub(crate) fn take_part(rest: &mut &[u8]) -> Option<PartId> {
     Some(PartId { window_start_ms: take_varint(rest)?, number: take_u32(rest)? })
 }
 
-pub fn take_u32(rest: &mut &[u8]) -> Option<u32> {
+pub(crate) fn take_u32(rest: &mut &[u8]) -> Option<u32> {
     u32::try_from(take_uvarint(rest)?).ok()
 }
 
@@ -165,7 +165,7 @@ fn put_list<T>(out: &mut Vec<u8>, items: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
     items.iter().for_each(|item| put(out, item));
 }
 
-pub fn take_list<'a, T>(
+pub(crate) fn take_list<'a, T>(
     rest: &mut &'a [u8],
     take: impl Fn(&mut &'a [u8]) -> Option<T>,
 ) -> Option<Vec<T>> {
@@ -177,7 +177,7 @@ pub fn take_list<'a, T>(
     (0..count).map(|_| take(rest)).collect()
 }
 
-pub fn put_slice(out: &mut Vec<u8>, bytes: &[u8]) {
+pub(crate) fn put_slice(out: &mut Vec<u8>, bytes: &[u8]) {
     put_uvarint(out, bytes.len() as u64);
     out.extend_from_slice(bytes);
 }

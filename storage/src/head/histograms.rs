@@ -22,13 +22,13 @@ const LATE_ENTRY_BYTES: usize = 64;
 
 /// The series of a partition that have had histograms.
 #[derive(Debug, Default)]
-pub struct Histograms {
+pub(crate) struct Histograms {
     by_slot: Vec<Option<Box<SeriesHistograms>>>,
     held_bytes: usize,
 }
 
 #[derive(Debug, Default)]
-pub struct SeriesHistograms {
+pub(crate) struct SeriesHistograms {
     /// Time of the newest histogram that the series ever had.
     pub last_ms: Option<i64>,
     open: Option<(PartIndex, HistogramEncoder)>,

@@ -25,7 +25,7 @@ impl Index {
     }
 
     /// Records that these series have a pair. Returns the bytes by which the index grows.
-    pub fn insert_pair(&mut self, pair: (NameId, PairId), slots: &[u32]) -> i64 {
+    pub(crate) fn insert_pair(&mut self, pair: (NameId, PairId), slots: &[u32]) -> i64 {
         let before = self.pairs.len();
         let postings = self.pairs.entry(pair).or_default();
         let grown: i64 = slots.iter().map(|slot| postings.insert(*slot)).sum();
@@ -72,7 +72,7 @@ impl Index {
     }
 
     /// All pairs with a name.
-    pub fn pairs_of(&self, name: NameId) -> impl Iterator<Item = (PairId, &Postings)> {
+    pub(crate) fn pairs_of(&self, name: NameId) -> impl Iterator<Item = (PairId, &Postings)> {
         let range = (name, PairId::MIN)..=(name, PairId::MAX);
         self.pairs.range(range).map(|((_, pair), postings)| (*pair, postings))
     }

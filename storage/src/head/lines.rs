@@ -7,29 +7,29 @@ use proto::SeriesId;
 use crate::chunk::XorState;
 
 /// Bytes of a block of a [`Lines`] array. Arrays grow by whole blocks and never move.
-pub const LINES_BLOCK_BYTES: usize = 2 << 20;
+pub(crate) const LINES_BLOCK_BYTES: usize = 2 << 20;
 
 /// The slot is in use.
-pub const FLAG_LIVE: u8 = 1;
+pub(crate) const FLAG_LIVE: u8 = 1;
 /// The open chunk is the first of its part and ends early, at a length that depends on the id.
-pub const FLAG_STAGGERED: u8 = 2;
+pub(crate) const FLAG_STAGGERED: u8 = 2;
 /// The current batch has samples of this series that are not applied yet.
-pub const FLAG_PENDING: u8 = 4;
+pub(crate) const FLAG_PENDING: u8 = 4;
 /// The series never had a sample; `last_ms` and `last_bits` mean nothing.
-pub const FLAG_NEW: u8 = 8;
+pub(crate) const FLAG_NEW: u8 = 8;
 /// The sample at `last_ms` was in a part that is dropped; `last_bits` means nothing.
-pub const FLAG_FORGOTTEN: u8 = 16;
+pub(crate) const FLAG_FORGOTTEN: u8 = 16;
 /// A side sample or another chunk may have a greater value at `last_ms` than `last_bits`.
-pub const FLAG_OVERLAID: u8 = 32;
+pub(crate) const FLAG_OVERLAID: u8 = 32;
 /// The series has had native histograms. All other fields and flags are about its floats.
-pub const FLAG_HISTOGRAMS: u8 = 64;
+pub(crate) const FLAG_HISTOGRAMS: u8 = 64;
 /// Another series of the tenant has, or had, the same short id. Frames name both in full.
-pub const FLAG_AMBIGUOUS: u8 = 128;
+pub(crate) const FLAG_AMBIGUOUS: u8 = 128;
 
 /// The fields that an append needs, in one cache line.
 #[repr(C, align(64))]
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Hot {
+pub(crate) struct Hot {
     /// The whole id, so that a look-up needs no other line to confirm it.
     pub id: SeriesId,
     /// Timestamp of the newest sample ever appended; never goes back.
@@ -121,7 +121,7 @@ impl Hot {
 /// The other fields, which appends to an open chunk do not need.
 #[repr(C, align(16))]
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Cold {
+pub(crate) struct Cold {
     /// First timestamp of the open chunk.
     pub min_ms: i64,
     /// Label pair ids in the partition's slab.
@@ -164,7 +164,7 @@ impl<T: Default> Lines<T> {
 
     /// Line `index` to write.
     #[inline]
-    pub fn at_mut(&mut self, index: u32) -> &mut T {
+    pub(crate) fn at_mut(&mut self, index: u32) -> &mut T {
         &mut self.blocks[index as usize / Self::PER_BLOCK][index as usize % Self::PER_BLOCK]
     }
 }

@@ -7,9 +7,9 @@ use super::Head;
 /// From here on parts should be cut early, in percent of the limit.
 pub const CUT_PERCENT: u64 = 80;
 /// From here on tenants with an equal share of the head, or more, get no new series.
-pub const TIGHT_PERCENT: u64 = 90;
+pub(crate) const TIGHT_PERCENT: u64 = 90;
 /// From here on nobody gets new series.
-pub const CLOSED_PERCENT: u64 = 95;
+pub(crate) const CLOSED_PERCENT: u64 = 95;
 
 /// Bytes that all parts of a head hold. Free room in arrays counts, too.
 #[derive(Debug, Default)]
@@ -58,27 +58,27 @@ impl Memory {
         Memory { bytes_max, ..Memory::default() }
     }
 
-    pub fn in_use(&self) -> MemoryUse {
+    pub(crate) fn in_use(&self) -> MemoryUse {
         let parts = [&self.partitions, &self.symbols, &self.metadata, &self.exemplars];
         let bytes = parts.iter().map(|part| part.load(Ordering::Relaxed)).sum();
         MemoryUse { bytes, bytes_max: self.bytes_max }
     }
 
     /// Replaces what a partition held before by what it holds now.
-    pub fn change_partition(&self, before: u64, now: u64) {
+    pub(crate) fn change_partition(&self, before: u64, now: u64) {
         // The sum wraps around twice if the partition has shrunk.
         self.partitions.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
-    pub fn set_symbols(&self, bytes: u64) {
+    pub(crate) fn set_symbols(&self, bytes: u64) {
         self.symbols.store(bytes, Ordering::Relaxed);
     }
 
-    pub fn set_metadata(&self, bytes: u64) {
+    pub(crate) fn set_metadata(&self, bytes: u64) {
         self.metadata.store(bytes, Ordering::Relaxed);
     }
 
-    pub fn set_exemplars(&self, bytes: u64) {
+    pub(crate) fn set_exemplars(&self, bytes: u64) {
         self.exemplars.store(bytes, Ordering::Relaxed);
     }
 }

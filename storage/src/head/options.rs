@@ -9,44 +9,44 @@ use crate::StorageError;
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
 /// Shortest window.
-pub const WINDOW_MS_MIN: i64 = 1_000;
+pub(crate) const WINDOW_MS_MIN: i64 = 1_000;
 /// Longest window; offsets within one fit 32 bits.
-pub const WINDOW_MS_MAX: i64 = 31 * 24 * 3_600_000;
+pub(crate) const WINDOW_MS_MAX: i64 = 31 * 24 * 3_600_000;
 /// Samples in a chunk.
-pub const CHUNK_SAMPLES_MAX: u8 = 120;
+pub(crate) const CHUNK_SAMPLES_MAX: u8 = 120;
 /// Samples in a journal frame. Larger batches make several frames.
-pub const FRAME_SAMPLES_MAX: usize = 16_384;
+pub(crate) const FRAME_SAMPLES_MAX: usize = 16_384;
 /// Bytes of labels of new series in a journal frame. Larger batches make several frames; a series
 /// with longer labels is refused.
-pub const FRAME_LABEL_BYTES_MAX: usize = 1 << 20;
+pub(crate) const FRAME_LABEL_BYTES_MAX: usize = 1 << 20;
 /// Smallest journal segment in which every frame fits: a frame that is nearly full may still take
 /// the samples and labels of another series.
 pub const SEGMENT_BYTES_MIN: u64 = 4 << 20;
 /// Side samples of a partition (out of order, and not in a chunk). When there are more, all of them
 /// are encoded as chunks.
-pub const SIDE_SAMPLES_MAX: usize = 65_536;
+pub(crate) const SIDE_SAMPLES_MAX: usize = 65_536;
 /// Slots for which a read, a sweep or a checkpoint locks a partition at a time. Few in unit tests,
 /// so that small heads take several steps, too.
-pub const LOCK_SLOTS_MAX: usize = if cfg!(test) { 2 } else { 1_024 };
+pub(crate) const LOCK_SLOTS_MAX: usize = if cfg!(test) { 2 } else { 1_024 };
 /// Closed chunks of a series. While it has so many, its new samples are refused, until parts are
 /// cut and dropped. The samples of one frame may exceed the limit.
 pub const SERIES_CLOSED_CHUNKS_MAX: u16 = 4_096;
 /// How long a series stays after its last sample although all its samples are in blocks.
-pub const SERIES_KEPT_MS: i64 = 600_000;
+pub(crate) const SERIES_KEPT_MS: i64 = 600_000;
 /// Payload bytes after which a frame of a checkpoint or of metadata ends. A longer item makes a
 /// frame of its own.
-pub const FRAME_BYTES: usize = 256 << 10;
+pub(crate) const FRAME_BYTES: usize = 256 << 10;
 /// Tenants with metadata. Entries over this limit, and over the following ones, are not stored.
-pub const METADATA_TENANTS_MAX: usize = 10_000;
+pub(crate) const METADATA_TENANTS_MAX: usize = 10_000;
 /// Metric families with metadata per tenant.
-pub const METADATA_FAMILIES_MAX: usize = 20_000;
+pub(crate) const METADATA_FAMILIES_MAX: usize = 20_000;
 /// Bytes of metadata per tenant.
-pub const METADATA_BYTES_MAX: usize = 8 << 20;
+pub(crate) const METADATA_BYTES_MAX: usize = 8 << 20;
 /// Bytes of a metric family's name.
-pub const METADATA_FAMILY_BYTES_MAX: usize = 1 << 10;
+pub(crate) const METADATA_FAMILY_BYTES_MAX: usize = 1 << 10;
 /// Bytes of a help text.
-pub const METADATA_HELP_BYTES_MAX: usize = 4 << 10;
-pub const METADATA_UNIT_BYTES_MAX: usize = 256;
+pub(crate) const METADATA_HELP_BYTES_MAX: usize = 4 << 10;
+pub(crate) const METADATA_UNIT_BYTES_MAX: usize = 256;
 
 /// Settings of a head.
 #[derive(Clone, Debug)]

@@ -25,7 +25,7 @@ const FLAG_TAIL: u8 = 2;
 
 /// Builds a frame from series of one partition, under its lock.
 #[derive(Default)]
-pub struct FrameWriter {
+pub(crate) struct FrameWriter {
     tenants: Dictionary,
     pairs: Dictionary,
     parts: Dictionary,
@@ -46,7 +46,7 @@ struct Dictionary {
 
 /// A decoded frame. All numbers in it are valid, and all label sets canonical.
 #[derive(Debug, Default)]
-pub struct PackedFrame<'a> {
+pub(crate) struct PackedFrame<'a> {
     pub tenants: Vec<TenantName>,
     pub pairs: Vec<FramePair<'a>>,
     /// Each with whether it is open.
@@ -57,13 +57,13 @@ pub struct PackedFrame<'a> {
 }
 
 #[derive(Debug)]
-pub struct FramePair<'a> {
+pub(crate) struct FramePair<'a> {
     pub name: &'a str,
     pub canonical: &'a [u8],
 }
 
 #[derive(Debug)]
-pub struct FrameSeries {
+pub(crate) struct FrameSeries {
     pub tenant: usize,
     pub id: SeriesId,
     /// Its pairs in [`PackedFrame::numbers`].
@@ -72,7 +72,7 @@ pub struct FrameSeries {
 }
 
 #[derive(Debug)]
-pub struct FrameChunk<'a> {
+pub(crate) struct FrameChunk<'a> {
     pub part: usize,
     /// Without data if it is spilled.
     pub view: ChunkView<'a>,
@@ -80,7 +80,7 @@ pub struct FrameChunk<'a> {
 }
 
 #[derive(Debug)]
-pub enum ChunkKind {
+pub(crate) enum ChunkKind {
     Closed,
     Spilled { offset: u64, bytes: u32, checksum: u32, samples: u16 },
     Tail(XorState),

@@ -52,11 +52,11 @@ const SERIES_SLAB_BYTES: u64 = 192;
 const TENANT_BYTES: u64 = 512;
 
 /// Index of a tenant in its partition.
-pub type TenantIndex = u32;
+pub(crate) type TenantIndex = u32;
 
 /// A tenant with series in this partition.
 #[derive(Debug)]
-pub struct Tenant {
+pub(crate) struct Tenant {
     pub name: TenantName,
     /// Its series by labels.
     pub index: Index,
@@ -68,7 +68,7 @@ pub struct Tenant {
 
 /// Counters since the start.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Counters {
+pub(crate) struct Counters {
     /// Samples stored.
     pub appended: u64,
     /// Samples that were already stored.
@@ -82,7 +82,7 @@ pub struct Counters {
 }
 
 #[derive(Debug)]
-pub struct Partition {
+pub(crate) struct Partition {
     pub(super) hot: Lines<Hot>,
     pub(super) cold: Lines<Cold>,
     /// Reused in the order in which they were freed, so that the series of a new target are

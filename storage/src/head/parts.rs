@@ -13,7 +13,7 @@ use journal::Position;
 use super::chunk_files::{ChunkFile, Extent};
 
 /// Closed windows whose next part number is kept; older ones have the floor's.
-pub const WINDOWS_MAX: usize = 4096;
+pub(crate) const WINDOWS_MAX: usize = 4096;
 
 /// A part of a window, over all partitions and tenants.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -49,7 +49,7 @@ pub struct Part {
 
 /// Index of a part in its partition.
 pub type PartIndex = u32;
-pub const NO_PART: PartIndex = u32::MAX;
+pub(crate) const NO_PART: PartIndex = u32::MAX;
 
 /// The part numbers that a checkpoint keeps, so that none is used again.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl Parts {
 
     /// Part `index` to write.
     #[inline]
-    pub fn at_mut(&mut self, index: PartIndex) -> &mut Part {
+    pub(crate) fn at_mut(&mut self, index: PartIndex) -> &mut Part {
         self.list[index as usize].as_mut().expect("lines and lists refer to parts that exist")
     }
 
@@ -122,7 +122,12 @@ impl Parts {
 
     /// The open part for a timestamp; creates it if needed.
     #[inline]
-    pub fn open_for(&mut self, timestamp_ms: i64, now_ms: i64, position: Position) -> PartIndex {
+    pub(crate) fn open_for(
+        &mut self,
+        timestamp_ms: i64,
+        now_ms: i64,
+        position: Position,
+    ) -> PartIndex {
         if !self.takes(self.recent, timestamp_ms) {
             let window_start_ms = window_start(timestamp_ms, self.window_ms);
             let mut number = self.open_number(window_start_ms);
@@ -136,7 +141,7 @@ impl Parts {
     }
 
     /// Part `id`; creates it if needed.
-    pub fn ensure(
+    pub(crate) fn ensure(
         &mut self,
         id: PartId,
         open: bool,
@@ -167,13 +172,13 @@ impl Parts {
     }
 
     /// Number of the part of a window that takes samples now.
-    pub fn open_number(&self, window_start_ms: i64) -> u32 {
+    pub(crate) fn open_number(&self, window_start_ms: i64) -> u32 {
         self.closing_of(window_start_ms).next
     }
 
     /// Journal position that closed part `id` in this partition, even if it has no samples here.
     /// `None` while the part takes samples.
-    pub fn closed_at(&self, id: PartId) -> Option<Position> {
+    pub(crate) fn closed_at(&self, id: PartId) -> Option<Position> {
         let closing = self.closing_of(id.window_start_ms);
         let part = self.index_of(id).map(|index| self.at(index).closed_position);
         (closing.next > id.number).then(|| part.unwrap_or(closing.position))
@@ -239,7 +244,7 @@ impl Parts {
     }
 
     /// Index of a part, unless it is dropped.
-    pub fn index_of(&self, id: PartId) -> Option<PartIndex> {
+    pub(crate) fn index_of(&self, id: PartId) -> Option<PartIndex> {
         self.by_id.get(&id).copied().filter(|index| !self.at(*index).dropped)
     }
 
@@ -249,7 +254,7 @@ impl Parts {
     }
 
     /// The part numbers for a checkpoint.
-    pub fn closed_windows(&self) -> ClosedWindows {
+    pub(crate) fn closed_windows(&self) -> ClosedWindows {
         let next = self.next.iter().map(|(window_start_ms, closing)| PartId {
             window_start_ms: *window_start_ms,
             number: closing.next,
@@ -258,7 +263,7 @@ impl Parts {
     }
 
     /// Restores the part numbers of a checkpoint. The higher number of a window wins.
-    pub fn restore_closed(&mut self, closed: &ClosedWindows, position: Position) {
+    pub(crate) fn restore_closed(&mut self, closed: &ClosedWindows, position: Position) {
         let floor = &mut self.floor;
         floor.window_start_ms = floor.window_start_ms.max(closed.floor.window_start_ms);
         floor.number = floor.number.max(closed.floor.number);
@@ -271,7 +276,7 @@ impl Parts {
 }
 
 /// Start of the window of `window_ms` that holds a timestamp.
-pub fn window_start(timestamp_ms: i64, window_ms: i64) -> i64 {
+pub(crate) fn window_start(timestamp_ms: i64, window_ms: i64) -> i64 {
     timestamp_ms.saturating_sub(timestamp_ms.rem_euclid(window_ms))
 }
 

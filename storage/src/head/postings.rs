@@ -11,7 +11,7 @@ const INLINE_MAX: usize = 3;
 const BLOCK_SLOTS_MAX: usize = 256;
 
 #[derive(Debug)]
-pub enum Postings {
+pub(crate) enum Postings {
     /// The first `len` entries, sorted.
     Inline { slots: [u32; INLINE_MAX], len: u8 },
     /// Blocks in order.

@@ -6,7 +6,7 @@
 //! only symbols with very long values are so long.
 
 /// A reference to no block.
-pub const NONE: u32 = u32::MAX;
+pub(crate) const NONE: u32 = u32::MAX;
 
 const CLASSES: [usize; 27] = [
     8, 16, 24, 32, 40, 48, 56, 64, 96, 128, 160, 192, 224, 256, 320, 384, 448, 512, 640, 768, 896,
@@ -17,7 +17,7 @@ const BOXED: u32 = 31;
 const INDEX_BITS: u32 = 27;
 const INDEX_MAX: u32 = (1 << INDEX_BITS) - 1;
 /// Callers have fewer things that take a block each, so that no class runs out of numbers.
-pub const BLOCKS_MAX: usize = (1 << INDEX_BITS) - (1 << 22);
+pub(crate) const BLOCKS_MAX: usize = (1 << INDEX_BITS) - (1 << 22);
 const PAGE_BYTES_MAX: usize = 256 << 10;
 
 /// A page has as many blocks as fit, rounded down to a power of two, so that a look-up needs no
@@ -43,7 +43,7 @@ struct Page {
 }
 
 #[derive(Debug)]
-pub struct Slab {
+pub(crate) struct Slab {
     classes: [Class; CLASSES.len()],
     boxed: Vec<Box<[u8]>>,
     boxed_free: Vec<u32>,

@@ -27,7 +27,7 @@ const BYTES: usize = 52;
 const COPY_AT: usize = 4096;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeadState {
+pub(crate) struct HeadState {
     pub partitions: usize,
     pub window_ms: i64,
     /// Random number that was drawn when the directory was created.
@@ -139,7 +139,7 @@ impl HeadState {
 }
 
 /// Raises the stored floor of positions, so that a journal that was removed counts as damage.
-pub fn floor_recorder(
+pub(crate) fn floor_recorder(
     state: Arc<Mutex<HeadState>>,
     files: Arc<dyn Files>,
     dir: PathBuf,

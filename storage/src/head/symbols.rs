@@ -65,7 +65,7 @@ impl Symbols {
     }
 
     /// Adds a reference to a canonical pair with this name.
-    pub fn intern_pair(&mut self, name: &str, pair: &[u8]) -> (NameId, PairId) {
+    pub(crate) fn intern_pair(&mut self, name: &str, pair: &[u8]) -> (NameId, PairId) {
         let hash = self.hash(pair);
         if let Some(id) = self.find(hash, pair) {
             let symbol = self.symbols.at_mut(id);
@@ -170,11 +170,11 @@ impl Symbols {
     }
 
     /// Number of the pairs with a name, of all tenants.
-    pub fn pairs_with(&self, id: NameId) -> usize {
+    pub(crate) fn pairs_with(&self, id: NameId) -> usize {
         self.name_list[id as usize].pairs as usize
     }
 
-    pub fn name_text(&self, id: NameId) -> &Arc<str> {
+    pub(crate) fn name_text(&self, id: NameId) -> &Arc<str> {
         &self.name_list[id as usize].text
     }
 

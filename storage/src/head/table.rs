@@ -53,7 +53,7 @@ impl Table {
 
     /// Loads the memory that a look-up of `hash` reads first, without waiting for it.
     #[inline]
-    pub fn prefetch(&self, hash: u64) {
+    pub(crate) fn prefetch(&self, hash: u64) {
         let section = &self.sections[hash as usize % SECTIONS];
         section.entries.get(section.home((hash >> 32) as u32)).into_iter().for_each(prefetch);
     }

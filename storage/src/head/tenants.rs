@@ -53,7 +53,7 @@ pub struct TenantSeries {
 
 impl TenantSeries {
     /// Records that one more series counts against the limit, or one fewer.
-    pub fn change_counted(&self, is_counted: bool) {
+    pub(crate) fn change_counted(&self, is_counted: bool) {
         match is_counted {
             true => self.counted.fetch_add(1, Ordering::Relaxed),
             false => self.counted.fetch_sub(1, Ordering::Relaxed),
@@ -97,7 +97,7 @@ impl TenantCounts {
     }
 
     /// See [`Quota::metric_limits`].
-    pub fn metric_limits(&self, tenant: &TenantName) -> MetricLimits {
+    pub(crate) fn metric_limits(&self, tenant: &TenantName) -> MetricLimits {
         self.quota.get().map_or(MetricLimits::NONE, |quota| quota.metric_limits(tenant))
     }
 
@@ -147,7 +147,7 @@ impl TenantCounts {
     }
 
     /// Whether a tenant has an equal share of what all tenants have, or more.
-    pub fn has_share(&self, tenant: &TenantName) -> bool {
+    pub(crate) fn has_share(&self, tenant: &TenantName) -> bool {
         let all = self.all.read();
         let Some(series) = all.get(tenant) else { return false };
         let own = u128::from(series.bytes.load(Ordering::Relaxed));
@@ -170,17 +170,17 @@ impl TenantCounts {
     }
 
     /// See [`Quota::is_paid_for`].
-    pub fn is_paid_for(&self, tenant: &TenantName, labels: &Labels) -> bool {
+    pub(crate) fn is_paid_for(&self, tenant: &TenantName, labels: &Labels) -> bool {
         self.quota.get().is_some_and(|quota| quota.is_paid_for(tenant, labels))
     }
 
     /// See [`Quota::note_series`].
-    pub fn note_series(&self, tenant: &TenantName, labels: &Labels) {
+    pub(crate) fn note_series(&self, tenant: &TenantName, labels: &Labels) {
         self.quota.get().inspect(|quota| quota.note_series(tenant, labels));
     }
 
     /// See [`Quota::counts_copy`].
-    pub fn counts_copy(&self, tenant: &TenantName, labels: &Labels) -> bool {
+    pub(crate) fn counts_copy(&self, tenant: &TenantName, labels: &Labels) -> bool {
         self.quota.get().is_none_or(|quota| quota.counts_copy(tenant, labels))
     }
 }

@@ -116,7 +116,7 @@ impl Head {
     }
 
     /// Tenants that may have samples in a part.
-    pub fn tenants_of_part(&self, id: PartId) -> Vec<TenantName> {
+    pub(crate) fn tenants_of_part(&self, id: PartId) -> Vec<TenantName> {
         let mut tenants = BTreeSet::new();
         for number in 0..self.partitions() {
             let partition = self.partition(number).lock();

@@ -20,7 +20,7 @@ use object_store::{
 };
 use ulid::Ulid;
 
-use super::prefix::CLUSTERS;
+use super::CLUSTERS;
 use crate::StorageError;
 use crate::block::META_FILE;
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt};
 use object_store::path::Path;
 use object_store::{
     CopyOptions, GetOptions, GetResult, ListResult, MultipartUpload, ObjectMeta, ObjectStore,
@@ -15,7 +16,6 @@ use object_store::{
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
-use super::prefix::flat;
 use super::variables::Variables;
 use super::{Bucket, ObjstoreConfig, invalid, read_file};
 use crate::StorageError;
@@ -205,4 +205,10 @@ impl ObjectStore for Reopening {
     async fn copy_opts(&self, from: &Path, to: &Path, how: CopyOptions) -> Result<()> {
         self.store().await.copy_opts(from, to, how).await
     }
+}
+
+pub(super) fn flat<T: 'static>(
+    later: impl Future<Output = Result<BoxStream<'static, Result<T>>>> + Send + 'static,
+) -> BoxStream<'static, Result<T>> {
+    futures::stream::once(later).try_flatten().boxed()
 }

@@ -56,7 +56,7 @@ fn every_flag_that_is_named_exists() {
             // A test of `node` compares this page with the table of settings.
             let names = source.text.lines().filter_map(|line| line.strip_prefix("### `--"));
             known.extend(names.map(|name| name.trim_end_matches('`').to_owned()));
-        } else if ["node/src/", "simulation/src/"].iter().any(|p| source.path.starts_with(p)) {
+        } else if ["node/", "simulation/src/"].iter().any(|p| source.path.starts_with(p)) {
             known.extend(defined_flags(&source.text));
         }
     }

@@ -21,7 +21,7 @@ fn the_operator_uses_each_route_that_changes_something() {
     let of_operator = sources.iter().filter(|it| it.path.starts_with("simulation/src/operator"));
     let operator: String = of_operator.map(|source| source.text.as_str()).collect();
     let mut routes = Vec::new();
-    for source in sources.iter().filter(|source| source.path.starts_with("node/src/")) {
+    for source in sources.iter().filter(|source| source.path.starts_with("node/")) {
         for (_, line) in source.product_lines() {
             let changes = ["web::post()", "web::put()", "web::delete()", "\"/api/v1/admin/"];
             if changes.iter().any(|sign| line.contains(sign)) && !line.contains("//") {

@@ -18,7 +18,7 @@ fn a_restricted_user_is_tested_on_each_route() {
     let sources = files(&[".rs"]);
     let test = sources.iter().find(|it| it.path.ends_with("black_box/users/selectors.rs")).unwrap();
     let mut routes = Vec::new();
-    for source in sources.iter().filter(|source| source.path.starts_with("node/src/")) {
+    for source in sources.iter().filter(|source| source.path.starts_with("node/")) {
         for (_, line) in source.product_lines() {
             let signs = [".route(\"", "web::resource(\"", "\"/thanos.", "\"/api/v1/admin/tsdb/d"];
             if signs.iter().any(|sign| line.contains(sign)) {

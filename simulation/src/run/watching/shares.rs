@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::lease::shares::{EVEN_PARTS, Shares};
-use node::tenants::quota::{samples_key, series_key};
+use tenants::quota::{samples_key, series_key};
 
 use crate::fleet::Fleet;
 use crate::invariants::i33_limits::check_shares;

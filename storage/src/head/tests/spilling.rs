@@ -81,16 +81,9 @@ fn memory_and_checkpoints_do_not_grow_with_the_samples() {
 }
 
 #[test]
-fn a_head_that_may_go_back_to_an_earlier_release_writes_no_chunk_file() {
+fn the_first_checkpoint_raises_the_version_of_the_state() {
     let files = MemoryFiles::default();
-    let head = open_with(&files, options());
-    write(&head, "a", 0..500);
-    head.spill().unwrap();
-    checkpoint(&head);
-    let head = open_with(&files, options());
-    head.spill().unwrap();
-    assert_eq!(chunk_files(&files), Vec::<PathBuf>::new());
-    assert_whole(&head, 500);
+    write(&open(&files), "a", 0..500);
     let version = || files.read("/data/head.state".as_ref()).unwrap()[8];
     assert_eq!(version(), 1);
     checkpoint(&open(&files));

@@ -69,7 +69,8 @@ fn names_on(page: &str) -> Vec<String> {
 /// The names in the source, which may lack their unit and `_total`.
 fn declared_names() -> Vec<String> {
     let mut names = Vec::new();
-    for source in sources::files(&[".rs"]).iter().filter(|s| s.path.starts_with("node/src/metrics"))
+    for source in
+        sources::files(&[".rs"]).iter().filter(|s| s.path.starts_with("node/telemetry/src/metrics"))
     {
         let texts = source.product_lines().flat_map(|(_, line)| line.split('"'));
         names.extend(texts.filter(|text| text.starts_with("granary_")).map(str::to_owned));

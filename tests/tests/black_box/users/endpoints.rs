@@ -353,7 +353,7 @@ fn odd_headers_open_no_other_tenant(node: &Node) {
 
 #[test]
 fn each_row_of_the_guard_is_asked() {
-    let source = parts::repository().join("node/src/server/endpoints.rs");
+    let source = parts::repository().join("node/env/src/server/endpoints.rs");
     let source = std::fs::read_to_string(source).expect("the guard's source");
     let (_, rest) = source.split_once("const ENDPOINTS").expect("the table");
     let (table, _) = rest.split_once("];").expect("its end");

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use node::actors::retention::removal_delay_max;
+use actors::retention::removal_delay_max;
 
 use super::SeenBlocks;
 use crate::fleet::Fleet;

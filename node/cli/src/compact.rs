@@ -1,0 +1,89 @@
+//! `granary bucket compact`.
+
+use std::time::Duration;
+
+use api::responses::bucket::{DueJob, JobPlan, ListRequested};
+use clap::ArgMatches;
+use query::functions::rfc3339;
+
+use super::CliError;
+use super::admin::Question;
+use super::grid::{Grid, printable};
+
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+
+pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
+    let question = Question::get(arguments, &["bucket", "plan"])?;
+    if arguments.get_flag("now") {
+        let asked: ListRequested =
+            Question::post(arguments, &["bucket", "compact"])?.answer_of()?;
+        wait(&question, asked.since_ms.unwrap_or(0))?;
+    }
+    question.ask(text)
+}
+
+/// Waits until a list that began after the question leaves nothing to do.
+fn wait(question: &Question, since_ms: i64) -> Result<(), CliError> {
+    let mut last = String::new();
+    loop {
+        let plan: JobPlan = question.answer_of()?;
+        let progress = match plan.idle {
+            Some(why) => return Err(CliError::Failed(format!("no job runs: {}", printable(&why)))),
+            None if plan.listed_ms < since_ms => "waits for a list of the bucket".to_owned(),
+            None if plan.jobs == 0 => return Ok(()),
+            None => format!("{}waits for {} jobs", problems(&plan), plan.jobs),
+        };
+        if progress != last {
+            eprintln!("{progress}. Ctrl-C stops only this message");
+            last = progress;
+        }
+        std::thread::sleep(LOOK_EVERY);
+    }
+}
+
+fn problems(plan: &JobPlan) -> String {
+    plan.problems.iter().map(|problem| printable(problem) + "\n").collect()
+}
+
+fn text(plan: &JobPlan) -> String {
+    let mut text = match &plan.idle {
+        Some(why) => format!("no job runs: {}\n", printable(why)),
+        None => format!("{} jobs are due\n", plan.jobs),
+    };
+    text += &problems(plan);
+    if plan.retention_agreed == Some(false) {
+        text += "nothing expires: the nodes differ in their retention flags or limits files\n";
+    }
+    let foreign: u64 = plan.own.tenants.values().map(|summary| summary.all.blocks).sum();
+    if foreign > 0 && !plan.owned {
+        text += &format!(
+            "{foreign} blocks of Prometheus or Thanos are neither compacted nor expired: see \
+             `granary bucket own --dry-run`\n"
+        );
+    }
+    let mixed: u64 = plan.own.tenants.values().map(|summary| summary.mixed.blocks).sum();
+    if mixed > 0 {
+        text += &format!(
+            "{mixed} blocks mix samples of granary and Thanos, and are never compacted or expired\n"
+        );
+    }
+    if plan.mixed > 0 {
+        text += &format!(
+            "{} blocks are never merged and never expire: another compactor has mixed samples of \
+             granary with others\n",
+            plan.mixed
+        );
+    }
+    for block in &plan.set_aside {
+        text += &format!("block {} is set aside: jobs could not read it\n", printable(block));
+    }
+    if plan.next.is_empty() {
+        return text;
+    }
+    let mut grid = Grid::new(&["JOB", "TENANT", "FROM", "BLOCKS"]);
+    for DueJob { kind, tenant, start_ms, blocks } in &plan.next {
+        let from = rfc3339(start_ms.div_euclid(1000));
+        grid.row(vec![kind.clone(), tenant.clone(), from, blocks.to_string()]);
+    }
+    text + "\n" + &grid.render()
+}
