@@ -17,17 +17,20 @@ pub fn read_file(path: &Path) -> Result<String> {
 /// Like [`read_file`], for PEM files, whose comments may have any encoding.
 pub fn read_bytes(path: &Path) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
-    decoded(std::fs::File::open(path)?).take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    std::fs::File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
     if bytes.len() > FILE_BYTES_MAX {
         let message = format!("it is larger than {FILE_BYTES_MAX} bytes");
         return Err(Error::new(ErrorKind::FileTooLarge, message));
     }
-    Ok(bytes)
-}
-
-/// Drops a byte order mark, and converts UTF-16, which PowerShell's `>` writes, to UTF-8.
-pub fn decoded(input: impl Read) -> impl Read {
-    encoding_rs_io::DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input)
+    let text = match &bytes[..] {
+        [0xef, 0xbb, 0xbf, rest @ ..] => return Ok(rest.to_vec()),
+        // PowerShell's `>` writes UTF-16.
+        [0xff, 0xfe, rest @ ..] => String::from_utf16le(rest),
+        [0xfe, 0xff, rest @ ..] => String::from_utf16be(rest),
+        _ => return Ok(bytes),
+    };
+    text.map(String::into_bytes)
+        .map_err(|_| Error::new(ErrorKind::InvalidData, "it is broken UTF-16: save it as UTF-8"))
 }
 
 /// The files that a pattern like `rules/*.yml` matches, sorted. As in a shell, `*` matches no
@@ -69,7 +72,9 @@ mod tests {
             assert_eq!(read(bytes).as_deref(), Ok("aä"), "{bytes:?}");
         }
         assert!(read(b"a\n\xe4").unwrap_err().contains("line 2 is not UTF-8"));
-        assert_eq!(read(b"\xff\xfea").unwrap(), "\u{fffd}");
+        for broken in [&b"\xff\xfea"[..], b"\xff\xfea\0\0\xd8b\0"] {
+            assert!(read(broken).unwrap_err().contains("broken UTF-16"), "{broken:?}");
+        }
     }
 
     #[test]

@@ -40,7 +40,7 @@ pub use self::compact::retention;
 pub use self::compact::{CompactConfig, CompactMode};
 pub use self::debug::DebugConfig;
 pub use self::error::{ConfigError, Origin};
-pub use self::file::{decoded, matching, matching_in, read_bytes, read_file};
+pub use self::file::{matching, matching_in, read_bytes, read_file};
 pub use self::inputs::{Given, Inputs, Layer};
 pub use self::layers::FILE_BYTES_MAX;
 pub use self::layers::LOGIN_VARIABLE;

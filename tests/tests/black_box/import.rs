@@ -166,7 +166,7 @@ fn files_that_are_no_text_or_not_whole_are_named() {
     packed.write_all(open_metrics(0).as_bytes()).unwrap();
     for (bytes, cause) in [
         (&packed.finish().unwrap()[..9_000], "read line "),
-        (b"\xff\xfem\0 \x001\0", "f:1: the sample has no timestamp"),
+        (b"\xff\xfem\0 \x001\0", "is UTF-16"),
         (b"\x28\xb5\x2f\xfd\x04\0", "zstdcat"),
         (b"m 1 1\nm 1\n", "f:2: the sample has no timestamp"),
     ] {

@@ -4,15 +4,17 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Cursor, Read};
 use std::path::Path;
 
-use config::decoded;
 use flate2::read::MultiGzDecoder;
 use storage::StorageError;
 
 const GZIP: &[u8] = b"\x1f\x8b";
 /// Enough to see the mark of a tar archive.
 const HEAD_BYTES: u64 = 262;
+const UTF_16: &str = "UTF-16; convert it with `iconv -f UTF-16 -t UTF-8`";
 /// Files that are no such text: where their mark is, the mark, and what they are.
-const OTHER_FILES: [(usize, &[u8], &str); 6] = [
+const OTHER_FILES: [(usize, &[u8], &str); 8] = [
+    (0, b"\xff\xfe", UTF_16),
+    (0, b"\xfe\xff", UTF_16),
     (0, b"\x28\xb5\x2f\xfd", "packed with zstd; pipe `zstdcat` into `granary import -`"),
     (0, b"\xfd7zXZ", "packed with xz; pipe `xzcat` into `granary import -`"),
     (4, b"1AY&SY", "packed with bzip2; pipe `bzcat` into `granary import -`"),
@@ -40,7 +42,7 @@ pub(super) fn open(path: &Path, name: &str) -> Result<impl BufRead + use<>, Stor
              JSON lines of /api/v1/export instead, and import them with --from=victoriametrics"
         )));
     }
-    Ok(BufReader::with_capacity(1 << 16, decoded(Cursor::new(head).chain(rest))))
+    Ok(BufReader::with_capacity(1 << 16, Cursor::new(head).chain(rest)))
 }
 
 /// It has no mark, but begins with two times in milliseconds, as big-endian 64-bit numbers.
