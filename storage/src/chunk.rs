@@ -6,10 +6,8 @@
 //! error, and is never skipped. Packed blocks have decimal chunks (0xfd), which are granary's own.
 //!
 //! ```
-//! let mut chunk = storage::chunk::XorEncoder::default();
-//! chunk.append(1_000, 0.5)?;
-//! chunk.append(16_000, 0.75)?;
-//! let data = chunk.finish();
+//! let samples = [(1_000, 0.5), (16_000, 0.75)];
+//! let data = storage::chunk::encode(samples)?.expect("it has samples").data;
 //!
 //! let (mut timestamps, mut values) = (vec![], vec![]);
 //! storage::chunk::decode_into(&data, 0, 10_000, &mut timestamps, &mut values)?;
