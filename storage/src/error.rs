@@ -42,6 +42,9 @@ pub enum StorageError {
     /// An argument or a setting is invalid. Never retry.
     #[error("{0}")]
     Invalid(String),
+    /// The cluster cannot decide now, as during an election. It says nothing about the bucket.
+    #[error("try again: {0}")]
+    TryAgain(String),
     /// A query needs more memory than its budget. It must select less.
     #[error(
         "the query needs more than {limit} bytes (max_fetched_chunk_bytes_per_query, by default \
@@ -99,6 +102,7 @@ impl StorageError {
                 | StorageError::Bucket { .. }
                 | StorageError::Limit { .. }
                 | StorageError::NoMemory
+                | StorageError::TryAgain(_)
         )
     }
 }

@@ -42,5 +42,5 @@ pub fn done(answer: Result<Answer, ClusterError>) -> Result<(), StorageError> {
 }
 
 pub fn try_again(error: impl std::fmt::Display) -> StorageError {
-    StorageError::Invalid(format!("try again: {error}"))
+    StorageError::TryAgain(error.to_string())
 }

@@ -236,15 +236,19 @@ impl Listings {
             self.report_use(lister).await?;
             self.watch_neighbour(interval).await
         };
-        if let Err(error) = refreshed.await {
-            // A restart of the leader can interrupt one attempt.
-            let text = "the bucket could not be listed; blocks stay on the disk";
-            match failed {
-                Some(_) => tracing::error!(%error, "{text}"),
-                None => tracing::warn!(%error, "{text}"),
+        match refreshed.await {
+            Ok(()) => {}
+            // Readiness and queries wait for the first list only until the bucket has failed.
+            Err(StorageError::TryAgain(why)) => tracing::debug!(why, "the list has to wait"),
+            Err(error) => {
+                let text = "the bucket could not be listed; blocks stay on the disk";
+                match failed {
+                    Some(_) => tracing::error!(%error, "{text}"),
+                    None => tracing::warn!(%error, "{text}"),
+                }
+                let error = Some((Instant::now(), error.to_string()));
+                self.known.send_modify(|known| known.error = error);
             }
-            let error = Some((Instant::now(), error.to_string()));
-            self.known.send_modify(|known| known.error = error);
         }
     }
 

@@ -162,6 +162,7 @@ pub(crate) fn is_damage(error: &StorageError) -> bool {
         }
         StorageError::Journal(_)
         | StorageError::Invalid(_)
+        | StorageError::TryAgain(_)
         | StorageError::OverBudget { .. }
         | StorageError::NoMemory
         | StorageError::Limit { .. } => false,

@@ -131,7 +131,7 @@ pub(crate) async fn claim(
 
 pub(super) fn not_done(error: StorageError) -> HttpResponse {
     match error {
-        StorageError::Invalid(text) => failed(409, &text),
+        StorageError::Invalid(_) | StorageError::TryAgain(_) => failed(409, &error.to_string()),
         error => failed(503, &error.to_string()),
     }
 }

@@ -38,6 +38,26 @@ fn a_bucket_is_added_by_a_rolling_restart_and_new_nodes_need_it() {
 }
 
 #[test]
+fn a_node_that_waits_for_its_lease_does_not_blame_the_bucket() {
+    simulate(|| {
+        let mut nodes = started(without_bucket(quick::<3>(&[])));
+        write_aged(&nodes[0], 0);
+        let bucket = Bucket::new("bucket");
+        for node in &mut nodes {
+            node.kill();
+            node.bucket = Some(bucket.clone());
+        }
+        nodes[0].start();
+        nodes[0].wait_unready("no lease");
+        nodes[0].wait_pass("listing");
+        assert!(nodes[0].show("status")["bucket"]["error"].is_null());
+        nodes[1..].iter_mut().for_each(Node::start);
+        wait_ready(&nodes);
+        assert!(nodes[0].show("status")["bucket"]["listed_seconds_ago"].is_number());
+    });
+}
+
+#[test]
 fn a_new_cluster_needs_no_bucket_for_what_its_disks_have_even_after_a_restart() {
     simulate(|| {
         let (mut nodes, bucket) = uploaded();
