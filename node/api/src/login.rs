@@ -16,6 +16,8 @@ use serde_json::json;
 use tenants::issuers::login::{Destination, Finished, LOGIN_TIME, Login};
 use tenants::issuers::{TokenError, quoted};
 
+use crate::responses::login::{NextPage, SessionToken};
+
 const NO_LOGIN: &str = "no issuer in --http.config has the key login";
 /// Only this path and the callback below it get the cookies of unfinished logins.
 const ATTEMPT_PATH: &str = "login";
@@ -134,7 +136,7 @@ async fn with_password() -> HttpResponse {
 /// Tells `granary login` where to send its user.
 async fn address(guard: web::Data<Guard>) -> HttpResponse {
     match guard.users.issuers().login() {
-        Some(login) => HttpResponse::Ok().json(json!({"url": login.url("login")})),
+        Some(login) => HttpResponse::Ok().json(NextPage { url: login.url("login") }),
         None => HttpResponse::NotFound().json(json!({"error": NO_LOGIN})),
     }
 }
@@ -144,7 +146,7 @@ async fn hand_over(guard: web::Data<Guard>, form: web::Form<Exchange>) -> HttpRe
     let issuers = guard.users.issuers();
     let login = issuers.login();
     match login.and_then(|login| login.hand_over(&form.code, &form.verifier, guard.now_ms())) {
-        Some(token) => private(StatusCode::OK).json(json!({"token": token})),
+        Some(token) => private(StatusCode::OK).json(SessionToken { token }),
         None => HttpResponse::BadRequest()
             .json(json!({"error": "the code is incomplete, too old, or from another login"})),
     }
@@ -159,11 +161,11 @@ async fn logout(guard: web::Data<Guard>) -> HttpResponse {
     let url = login.logout_url().map_or_else(|| login.url("graph"), String::from);
     private(StatusCode::OK)
         .insert_header((SET_COOKIE, login.cookie(SESSION_COOKIE, "", "", Duration::ZERO)))
-        .json(json!({"url": url}))
+        .json(NextPage { url })
 }
 
 async fn whoami(request: HttpRequest) -> HttpResponse {
-    let shown = request.extensions().get::<Access>().map(|access| access.identity.to_json());
+    let shown = request.extensions().get::<Access>().map(|access| access.identity.whoami());
     private(StatusCode::OK).json(shown)
 }
 

@@ -20,6 +20,7 @@ use tenants::users::{Caller, Permission, Tenants};
 
 use super::tenant::Tenancy;
 use crate::peer::reports::Reporter;
+use crate::responses::queries::Coverage;
 use env::server::guard::caller_of;
 
 mod blocks;
@@ -87,16 +88,6 @@ impl Asked {
         let number = self.get(name).map_or(Ok(default), str::parse);
         number.map_err(|_| bad_request(format!("the parameter {name} must be a whole number")))
     }
-}
-
-/// The keys that all responses have.
-#[derive(Serialize)]
-struct Coverage {
-    time_ms: i64,
-    nodes_missing: usize,
-    nodes_missing_names: Option<Vec<String>>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    warnings: Vec<&'static str>,
 }
 
 impl OverviewEdge {
@@ -172,7 +163,7 @@ impl OverviewEdge {
             time_ms: self.clock.now_ms(),
             nodes_missing: missing.len(),
             nodes_missing_names: asked.sees_all.then_some(missing),
-            warnings: Vec::from_iter(asked.omission),
+            warnings: Vec::from_iter(asked.omission.map(str::to_owned)),
         }
     }
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use api::startup::NOT_READY;
 use bytes::Bytes;
-use clap::ArgMatches;
 use client::{cause_of, causes, post_form};
 use config::LOGIN_VARIABLE;
 use reqwest::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderValue};
@@ -14,6 +13,7 @@ use reqwest::{Response, Url};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::arguments::{NodeFlags, Output};
 use super::error::CliError;
 use super::grid::printable;
 use super::remote::{client_for, naming, url_of};
@@ -32,10 +32,9 @@ pub(super) struct ApiResponse<T> {
     pub(super) warnings: Vec<String>,
 }
 
-/// What a command asks, and how it prints the answer.
+/// A request to a node.
 pub(super) struct Question {
     node: Url,
-    json: bool,
     post: bool,
     /// Whether the parameters go into the body, where proxies do not log them.
     is_form: bool,
@@ -47,40 +46,39 @@ pub(super) struct Question {
 }
 
 impl Question {
-    /// A question of the command with these arguments to `/api/v1/granary/<path>`.
-    pub fn get(arguments: &ArgMatches, path: &[&str]) -> Result<Question, CliError> {
-        Question::below_api(arguments, &[&["granary"], path].concat())
+    /// A question to `/api/v1/granary/<path>`.
+    pub fn get(to: &NodeFlags, path: &[&str]) -> Result<Question, CliError> {
+        Question::below_api(to, &[&["granary"], path].concat())
     }
 
-    /// The same to `/api/v1/<path>`.
-    pub fn below_api(arguments: &ArgMatches, path: &[&str]) -> Result<Question, CliError> {
-        let text = arguments.get_one::<String>("node").map(String::as_str).unwrap_or_default();
-        let json =
-            matches!(arguments.try_get_one::<String>("output"), Ok(Some(it)) if it == "json");
-        let mut node = url_of("--node", text)?;
+    /// A question to `/api/v1/<path>`.
+    pub fn below_api(to: &NodeFlags, path: &[&str]) -> Result<Question, CliError> {
+        let mut node = url_of("--node", &to.node)?;
         node.path_segments_mut()
             .expect("http addresses have paths")
             .pop_if_empty()
             .extend(["api", "v1"])
             .extend(path);
-        let login = arguments.get_one::<String>("http.config.file");
-        let login = login.filter(|path| !path.is_empty()).map(PathBuf::from);
+        let login = to.login.login_file.as_ref().filter(|path| !path.is_empty()).map(PathBuf::from);
         let timeout = ANSWER_TIMEOUT;
-        Ok(Question { node, json, post: false, is_form: false, message: None, login, timeout })
+        Ok(Question { node, post: false, is_form: false, message: None, login, timeout })
     }
 
     /// A question that changes something.
-    pub fn post(arguments: &ArgMatches, path: &[&str]) -> Result<Question, CliError> {
-        Ok(Question { post: true, ..Question::get(arguments, path)? })
+    pub fn post(to: &NodeFlags, path: &[&str]) -> Result<Question, CliError> {
+        Ok(Question { post: true, ..Question::get(to, path)? })
     }
 
-    /// The question with a parameter.
     pub fn with(mut self, name: &str, value: &str) -> Question {
         self.node.query_pairs_mut().append_pair(name, value);
         self
     }
 
-    /// The question with another time limit.
+    /// Adds the parameter once for each value, so `None` adds nothing.
+    pub fn with_all(self, name: &str, values: impl IntoIterator<Item: AsRef<str>>) -> Question {
+        values.into_iter().fold(self, |question, value| question.with(name, value.as_ref()))
+    }
+
     pub fn waiting(self, timeout: Duration) -> Question {
         Question { timeout, ..self }
     }
@@ -101,14 +99,6 @@ impl Question {
         Ok(headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("").to_owned())
     }
 
-    /// What to print for a response without a body.
-    pub fn outcome(&self, id: &str, text: &str) -> String {
-        match self.json {
-            true => format!("{}\n", serde_json::json!({ "request_id": id })),
-            false => format!("{text}\n"),
-        }
-    }
-
     /// Asks, and returns the answer.
     pub fn answer_of<T: DeserializeOwned>(&self) -> Result<T, CliError> {
         serde_json::from_slice(&self.fetch()?.1).map_err(|error| self.strange(&error))
@@ -117,10 +107,11 @@ impl Question {
     /// Asks, and prints the answer as it came or as `table` shows it.
     pub fn ask<T: DeserializeOwned>(
         self,
+        output: Output,
         table: impl Fn(&T) -> String,
     ) -> Result<String, CliError> {
         let (text, answer) = self.text_and_answer()?;
-        Ok(if self.json { text } else { table(&answer) })
+        Ok(if output == Output::Json { text } else { table(&answer) })
     }
 
     /// Asks, and returns the answer as it came, and parsed.

@@ -1,6 +1,8 @@
-//! The arguments and help texts that many commands have.
+//! The flags and help texts that many commands have.
 
-use clap::{Arg, Command};
+use std::ops::Deref;
+
+use clap::{Args, ValueEnum};
 
 pub(super) const EXIT_STATUS: &str = "\
 Exit status:
@@ -8,48 +10,60 @@ Exit status:
   1  failure: the node is unreachable, refused the request or exited with an error
   2  invalid arguments or configuration";
 
-/// Default address of the node that the admin commands ask.
-pub(crate) const NODE_DEFAULT: &str = "http://127.0.0.1:10902";
-
 pub(super) fn example(lines: &str) -> String {
     format!("Example:\n{lines}\n\n{EXIT_STATUS}")
 }
 
-pub(super) fn group(name: &'static str, about: &'static str, lines: &str) -> Command {
-    Command::new(name)
-        .about(about)
-        .after_long_help(example(lines))
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .disable_help_subcommand(true)
+/// The name of the first of these flags that was given.
+pub(super) fn first_given(flags: &[(&'static str, bool)]) -> Option<&'static str> {
+    flags.iter().find_map(|(name, is_given)| is_given.then_some(*name))
 }
 
-/// Adds the flags that all commands have which ask a running node.
-pub(super) fn asks_a_node(command: Command) -> Command {
-    command.args(node_arguments()).arg(output(&["table", "json"]))
+/// The node that a command asks.
+#[derive(Args, Clone)]
+pub(super) struct NodeFlags {
+    /// HTTP address of any node of the cluster
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:10902")]
+    pub node: String,
+    #[command(flatten)]
+    pub login: LoginFlag,
 }
 
-pub(super) fn node_arguments() -> [Arg; 2] {
-    let node = Arg::new("node")
-        .long("node")
-        .value_name("URL")
-        .default_value(NODE_DEFAULT)
-        .help("HTTP address of any node of the cluster");
-    let login = Arg::new("http.config.file")
-        .long("http.config.file")
-        .env(config::LOGIN_VARIABLE)
-        .value_name("PATH")
-        .help("Credentials file in promtool's format, with basic_auth or authorization");
-    [node, login]
+#[derive(Args, Clone)]
+pub(super) struct LoginFlag {
+    /// Credentials file in promtool's format, with basic_auth or authorization
+    #[arg(long = "http.config.file", env = config::LOGIN_VARIABLE, value_name = "PATH")]
+    pub login_file: Option<String>,
 }
 
-/// `-o`, with the first format as the default.
-pub(super) fn output(formats: &'static [&'static str]) -> Arg {
-    Arg::new("output")
-        .short('o')
-        .long("output")
-        .value_name("FORMAT")
-        .value_parser(clap::builder::PossibleValuesParser::new(formats))
-        .default_value(formats[0])
-        .help("Output format")
+/// The flags of a command that prints a node's response.
+#[derive(Args)]
+pub(super) struct AdminFlags {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    pub output: Output,
+}
+
+impl Deref for AdminFlags {
+    type Target = NodeFlags;
+
+    fn deref(&self) -> &NodeFlags {
+        &self.node
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum Output {
+    Table,
+    Json,
+}
+
+/// The formats of commands that print rows of figures.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(super) enum RowOutput {
+    Table,
+    Json,
+    Csv,
 }

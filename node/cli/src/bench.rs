@@ -26,17 +26,19 @@ use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
+use clap::Subcommand;
 use client::ClientError;
 use client::remote_write::RemoteWriter;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::arguments::example;
 use series::SeriesPlan;
 use template::Template;
 use verify::{Reader, Verified};
 use worker::{Pace, Tally, Worker};
 
-pub use options::{Output, Parsed, WriteOptions, parse};
+pub use options::{Output, WriteOptions};
 pub use report::Report;
 
 /// Time limit for the response to one attempt.
@@ -47,6 +49,14 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const EXIT_SIGNAL: i32 = 130;
 /// Most threads of the generator: the server needs the others.
 const THREADS_MAX: usize = 2;
+
+/// Benchmark a running node
+#[derive(Subcommand)]
+#[command(after_long_help = example("  granary bench write --series=10000 --duration=30s"))]
+pub(super) enum BenchCommand {
+    Write(WriteOptions),
+    Query(query::QueryOptions),
+}
 
 /// Why there is no report.
 #[derive(Debug, thiserror::Error)]
@@ -77,16 +87,11 @@ pub enum BenchError {
     Runtime(std::io::Error),
 }
 
-/// Runs the command with the arguments that follow `granary bench write`. `wall_clock_ms` gives
-/// milliseconds since the Unix epoch. Exit status: 0 when everything sent was acked, 1 when
-/// something was not, 2 for a wrong flag.
-pub fn main(args: impl IntoIterator<Item = String>, wall_clock_ms: fn() -> i64) -> ExitCode {
-    let options = match parse(args) {
-        Parsed::Run(options) => options,
-        Parsed::Say(message) => {
-            let _ = message.print();
-            return ExitCode::from(u8::try_from(message.exit_code()).unwrap_or(2));
-        }
+/// `bench write` exits with 1 if a request or the verification fails.
+pub(super) fn main(command: BenchCommand, wall_clock_ms: fn() -> i64) -> ExitCode {
+    let options = match command {
+        BenchCommand::Write(options) => options,
+        BenchCommand::Query(options) => return query::main(&options, wall_clock_ms),
     };
     match run(&options, wall_clock_ms) {
         Ok(report) => {

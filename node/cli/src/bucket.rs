@@ -1,85 +1,140 @@
 //! `granary bucket ...`.
 
-use std::path::Path;
-
 use api::responses::bucket::{Adopted, BucketOverview};
-use clap::{Arg, ArgMatches};
+use clap::{ArgGroup, Args, Subcommand};
 use query::functions::rfc3339;
-use run::process::Owner;
 use storage::block::BlockMeta;
 use storage::bucket::{Inspected, StoredBlock, inspect_block, list_blocks, verify_bucket};
-use storage::objstore::{Bucket, ObjstoreConfig, Provider};
-use tokio::runtime::Runtime;
 
+use super::CliError;
 use super::admin::Question;
+use super::arguments::{AdminFlags, example};
 use super::grid::{Grid, printable};
 use super::progress::Bar;
 use super::restore::{TO_BE_DELETED, section};
-use super::settings::read_file;
-use super::{CliError, chosen};
 
-pub(super) mod check;
-pub(super) mod claim;
+mod check;
+mod claim;
+mod compact;
+mod location;
 mod own;
-pub(super) mod trash;
+mod trash;
 
-/// What `granary bucket ...` prints.
-pub(super) fn text_of(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<String, CliError> {
-    match chosen(arguments) {
-        ("show", arguments) => Question::get(arguments, &["bucket"])?.ask(text),
-        ("adopt", arguments) => adopt(arguments),
-        ("compact", arguments) => super::compact::text_of(arguments),
-        ("own", arguments) => own::text_of(arguments),
-        ("trash", arguments) => trash::text_of(arguments),
-        ("release", arguments) => {
-            let question = Question::post(arguments, &["bucket", "release"])?;
-            question.ask(|adopted: &Adopted| {
-                "blocks that name no tenant are left out again\n".to_owned()
-                    + &section(TO_BE_DELETED, &adopted.to_be_deleted)
-            })
-        }
-        ("check", arguments) => check::text_of(arguments, now_ms),
-        ("claim", arguments) => claim::text_of(arguments),
-        ("forget", arguments) => {
-            let question = Question::post(arguments, &["bucket", "forget"])?;
-            question.ask(|_: &serde_json::Value| {
-                "nodes may start without a bucket now, and then delete blocks after \
-                 --tsdb.retention. A node that starts with a bucket takes this back\n"
-                    .to_owned()
-            })
-        }
-        ("ls", arguments) => {
-            let (bucket, runtime) = open_bucket(arguments)?;
+pub(super) use location::{BucketFlag, warn};
+
+/// Inspect and manage the object storage bucket
+#[derive(Subcommand)]
+#[command(after_long_help = example("  granary bucket show"))]
+pub(super) enum BucketCommand {
+    Check(check::BucketCheckFlags),
+    /// Show the number of blocks in the bucket, and any that are unreadable
+    #[command(after_long_help = example("  granary bucket show"))]
+    Show(AdminFlags),
+    /// List all blocks of a bucket, with times, sizes and labels; needs no node
+    #[command(after_long_help = example("  granary bucket ls --objstore.config-file=bucket.yml"))]
+    Ls(BucketFlag),
+    /// Show a block's files and the number of values of each label
+    #[command(after_long_help = example(
+        "  granary bucket inspect --objstore.config-file=bucket.yml 01ARZ3NDEKTSV4RRFFQ69G5FAV"
+    ))]
+    Inspect {
+        #[command(flatten)]
+        bucket: BucketFlag,
+        /// ULID of the block
+        block: String,
+    },
+    Compact(compact::CompactFlags),
+    Adopt(AdoptFlags),
+    Own(own::OwnFlags),
+    Trash(trash::TrashFlags),
+    /// Undo `adopt`, so that blocks without a tenant are ignored again
+    #[command(after_long_help = example("  granary bucket release"))]
+    Release(AdminFlags),
+    Claim(claim::ClaimFlags),
+    /// Allow nodes to start without a bucket again; its data is no longer queried
+    #[command(after_long_help = example("  granary bucket forget"))]
+    Forget(AdminFlags),
+    /// Read all blocks of a bucket and check every checksum; needs no node
+    #[command(after_long_help = example(
+        "  granary bucket verify --objstore.config-file=bucket.yml"
+    ))]
+    Verify(BucketFlag),
+}
+
+/// Assign a tenant to Prometheus and Thanos blocks that have none
+#[derive(Args)]
+#[command(long_about = "\
+    Assign a tenant to Prometheus and Thanos blocks that have none. The blocks are\n\
+    not modified. Queries add their external labels to all of their series.")]
+#[command(group = ArgGroup::new("whose").args(["tenant", "tenant_label"]).required(true))]
+#[command(after_long_help = example(
+    "  granary bucket adopt --tenant=team-a\n  granary bucket adopt --tenant-label=prometheus"
+))]
+pub(super) struct AdoptFlags {
+    #[command(flatten)]
+    admin: AdminFlags,
+    /// Tenant to assign
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// External label that names the tenant of each block
+    #[arg(long, value_name = "LABEL")]
+    tenant_label: Option<String>,
+    /// External label to hide from the series; repeatable
+    #[arg(long, value_name = "LABEL")]
+    without_label: Vec<String>,
+}
+
+pub(super) fn text_of(command: BucketCommand, now_ms: fn() -> i64) -> Result<String, CliError> {
+    match command {
+        BucketCommand::Check(flags) => check::text_of(&flags, now_ms),
+        BucketCommand::Show(admin) => Question::get(&admin, &["bucket"])?.ask(admin.output, text),
+        BucketCommand::Ls(bucket) => {
+            let (bucket, runtime) = bucket.open()?;
             let blocks = runtime.block_on(list_blocks(&bucket));
             warn(&bucket);
             Ok(table(&blocks.map_err(|error| CliError::Failed(error.to_string()))?))
         }
-        ("inspect", arguments) => {
-            let (bucket, runtime) = open_bucket(arguments)?;
-            let name = arguments.get_one::<String>("BLOCK").map_or("", String::as_str);
-            let block = name.parse().map_err(|_| {
-                CliError::Usage(format!("{name:?} is no block; see `granary bucket ls`"))
+        BucketCommand::Inspect { bucket, block } => {
+            let (bucket, runtime) = bucket.open()?;
+            let block = block.parse().map_err(|_| {
+                CliError::Usage(format!("{block:?} is no block; see `granary bucket ls`"))
             })?;
             let inspected = runtime.block_on(inspect_block(&bucket, block));
             warn(&bucket);
             Ok(details(&inspected.map_err(|error| CliError::Failed(error.to_string()))?))
         }
-        (_, arguments) => verify(arguments),
+        BucketCommand::Compact(flags) => compact::text_of(&flags),
+        BucketCommand::Adopt(flags) => adopt(&flags),
+        BucketCommand::Own(flags) => own::text_of(&flags),
+        BucketCommand::Trash(flags) => trash::text_of(&flags),
+        BucketCommand::Release(admin) => {
+            let question = Question::post(&admin, &["bucket", "release"])?;
+            question.ask(admin.output, |adopted: &Adopted| {
+                "blocks that name no tenant are left out again\n".to_owned()
+                    + &section(TO_BE_DELETED, &adopted.to_be_deleted)
+            })
+        }
+        BucketCommand::Claim(flags) => claim::text_of(&flags),
+        BucketCommand::Forget(admin) => {
+            let question = Question::post(&admin, &["bucket", "forget"])?;
+            question.ask(admin.output, |_: &serde_json::Value| {
+                "nodes may start without a bucket now, and then delete blocks after \
+                 --tsdb.retention. A node that starts with a bucket takes this back\n"
+                    .to_owned()
+            })
+        }
+        BucketCommand::Verify(bucket) => verify(&bucket),
     }
 }
 
-fn adopt(arguments: &ArgMatches) -> Result<String, CliError> {
-    let mut question = Question::post(arguments, &["bucket", "adopt"])?;
-    for (flag, parameter) in [("tenant", "tenant"), ("tenant-label", "tenant_label")] {
-        if let Some(value) = arguments.get_one::<String>(flag) {
-            question = question.with(parameter, value);
-        }
-    }
-    let without = arguments.get_many::<String>("without-label").into_iter().flatten();
-    let without: Vec<&str> = without.map(String::as_str).collect();
-    question.with("without", &without.join(",")).ask(|adopted: &Adopted| {
+fn adopt(flags: &AdoptFlags) -> Result<String, CliError> {
+    let question = Question::post(&flags.admin, &["bucket", "adopt"])?
+        .with_all("tenant", &flags.tenant)
+        .with_all("tenant_label", &flags.tenant_label)
+        .with("without", &flags.without_label.join(","));
+    question.ask(flags.admin.output, |adopted: &Adopted| {
         "queries find the samples of these blocks as soon as the nodes have listed the bucket: \
-             see `granary bucket show`\n"
+         see `granary bucket show`\n"
             .to_owned()
             + &section(TO_BE_DELETED, &adopted.to_be_deleted)
     })
@@ -192,69 +247,9 @@ fn cells(meta: &BlockMeta) -> [String; 7] {
     ]
 }
 
-/// The flag of the commands that open a bucket. They read the variables of a node, so that they
-/// work in its pod.
-pub(super) fn config_argument() -> Arg {
-    Arg::new("objstore.config-file")
-        .long("objstore.config-file")
-        .value_name("PATH")
-        .env("GRANARY_OBJSTORE_CONFIG_FILE")
-        .help(
-            "File with the bucket's configuration [default: the YAML in $GRANARY_OBJSTORE_CONFIG]",
-        )
-}
-
-/// The bucket's configuration, and the flag or variable that has it.
-pub(super) fn bucket_config(arguments: &ArgMatches) -> Result<(ObjstoreConfig, String), CliError> {
-    let (origin, yaml) = match arguments.get_one::<String>("objstore.config-file") {
-        Some(path) => (
-            format!("--objstore.config-file={path}"),
-            read_file(Path::new(path)).map_err(|error| error.to_string()),
-        ),
-        None => {
-            let variable = "GRANARY_OBJSTORE_CONFIG";
-            let yaml = std::env::var(variable).ok().filter(|yaml| !yaml.is_empty());
-            let missing = format!("--objstore.config-file is required, unless {variable} is set");
-            (variable.to_owned(), Ok(yaml.ok_or(CliError::Usage(missing))?))
-        }
-    };
-    let config = yaml.and_then(|yaml| ObjstoreConfig::parse(&yaml).map_err(|it| it.to_string()));
-    Ok((config.map_err(|error| CliError::Usage(format!("{origin}: {error}")))?, origin))
-}
-
-/// Unlike `cluster recover`, these commands stay root, because only root may be able to read their
-/// input.
-pub(super) fn open_bucket_to_write(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
-    let (config, origin) = bucket_config(arguments)?;
-    if let Provider::Filesystem { directory } = &config.provider
-        && let Some(owner) = Owner::unless_root(directory)
-    {
-        eprintln!("warning: {}", owner.warning(directory));
-    }
-    open(&config, &origin)
-}
-
-fn open_bucket(arguments: &ArgMatches) -> Result<(Bucket, Runtime), CliError> {
-    let (config, origin) = bucket_config(arguments)?;
-    open(&config, &origin)
-}
-
-fn open(config: &ObjstoreConfig, origin: &str) -> Result<(Bucket, Runtime), CliError> {
-    let bucket = config.open_existing();
-    let bucket = bucket.map_err(|error| CliError::Usage(format!("{origin}: {error}")))?;
-    Ok((bucket, super::runtime()?))
-}
-
-/// Commands have no log.
-pub(super) fn warn(bucket: &Bucket) {
-    if let Some(warning) = bucket.warning() {
-        eprintln!("warning: {warning}");
-    }
-}
-
 /// Verifies the whole bucket from here.
-fn verify(arguments: &ArgMatches) -> Result<String, CliError> {
-    let (bucket, runtime) = open_bucket(arguments)?;
+fn verify(bucket: &BucketFlag) -> Result<String, CliError> {
+    let (bucket, runtime) = bucket.open()?;
     let bar = Bar::default();
     let mut all_blocks = 0;
     let verified = runtime.block_on(verify_bucket(&bucket, |done, all| {

@@ -2,10 +2,10 @@
 
 use std::fmt::Display;
 use std::io::Write;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use clap::ArgMatches;
+use clap::Subcommand;
 use cluster::Survivor;
 use cluster::kv::SledStore;
 use journal::Blocking;
@@ -14,11 +14,62 @@ use proto::ClusterId;
 use run::process::{Owner, lock_directory};
 
 use super::CliError;
+use super::admin::Question;
+use super::arguments::{AdminFlags, example};
 
-/// Makes the node of a data directory the only voter of a new cluster with the old agreed state.
-pub(super) fn recover(arguments: &ArgMatches) -> Result<String, CliError> {
-    let path = arguments.get_one::<String>("tsdb.path").map(String::as_str).unwrap_or_default();
-    let path = Path::new(path);
+const RECOVER: &str = "  granary cluster recover --tsdb.path=/var/lib/granary";
+
+/// Recover a cluster that has lost its majority or all of its disks
+#[derive(Subcommand)]
+#[command(after_long_help = example(RECOVER))]
+pub(super) enum ClusterCommand {
+    /// Recover from one surviving node after most voters are permanently lost
+    #[command(long_about = "\
+        Recover from one surviving node after most voters are permanently lost.\n\n\
+        Without a quorum, all writes and queries fail.\n\
+        This makes one node the only voter of a new cluster with the old\n\
+        members and hashrings. Stop the node first, and run this on its machine.")]
+    #[command(after_long_help = example(RECOVER))]
+    Recover {
+        /// Data directory of the node
+        #[arg(long = "tsdb.path")]
+        path: PathBuf,
+        /// Skip confirmation
+        #[arg(long)]
+        yes: bool,
+    },
+    /// Rebuild a cluster whose disks are all lost from its bucket
+    #[command(long_about = "\
+        Rebuild a cluster whose disks are all lost from its bucket.\n\n\
+        Start new nodes with the same flags and bucket first. They take over the history,\n\
+        rules, routes, deletions and bucket settings, and the command lists what is missing.")]
+    #[command(after_long_help = example(
+        "  granary cluster restore 0123456789abcdef0123456789abcdef"
+    ))]
+    Restore {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// ID of the lost cluster; omit it to list the candidates
+        cluster: Option<String>,
+        /// Continue if the lost cluster ran in the last minutes, or if its backup is damaged
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+pub(super) fn text_of(command: ClusterCommand) -> Result<String, CliError> {
+    match command {
+        ClusterCommand::Recover { path, yes } => recover(&path, yes),
+        ClusterCommand::Restore { admin, cluster, force } => {
+            Question::post(&admin, &["cluster", "restore"])?
+                .with_all("from", cluster)
+                .with_all("force", force.then_some("true"))
+                .ask(admin.output, super::restore::report)
+        }
+    }
+}
+
+fn recover(path: &Path, yes: bool) -> Result<String, CliError> {
     if !path.join("cluster").is_dir() {
         return Err(CliError::Usage(format!("{} is no data directory of a node", path.display())));
     }
@@ -42,11 +93,10 @@ pub(super) fn recover(arguments: &ArgMatches) -> Result<String, CliError> {
     if survivor.is_damaged() {
         eprintln!("Its log is damaged and has lost entries: use another survivor if there is one.");
     }
-    if !arguments.get_flag("yes") && !is_confirmed()? {
+    if !yes && !is_confirmed()? {
         return Err(CliError::Failed("nothing was changed".to_owned()));
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let recovered = runtime.map_err(failed)?.block_on(survivor.recover(ClusterId(rand::random())));
+    let recovered = super::runtime()?.block_on(survivor.recover(ClusterId(rand::random())));
     let cluster = recovered.map_err(failed)?;
     Ok(format!(
         "node {node} goes on as cluster {cluster}. Start it, then the other survivors: they find it \

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use clap::{Arg, ArgAction, ArgGroup, ArgMatches, Command, value_parser};
+use clap::{ArgGroup, Args};
 use query::syntax::parse_duration_ms;
 use ruler::backfill_client::date;
 
@@ -11,7 +11,7 @@ use self::queries::{Query, Variables};
 use self::results::{Leniency, Outcome};
 use self::systems::Systems;
 use super::admin::saved_session;
-use super::arguments::asks_a_node;
+use super::arguments::NodeFlags;
 use super::grid::printable;
 use super::remote::{Remote, naming, url_of};
 use super::times::{self, time_ms};
@@ -28,58 +28,51 @@ const SETTLED_MS: i64 = 300_000;
 const LENGTH_MS: i64 = 3_600_000;
 const STEPS: i64 = 60;
 
-pub(super) fn command() -> Command {
-    let arguments = [
-        Arg::new("FILE")
-            .num_args(1..)
-            .value_parser(value_parser!(PathBuf))
-            .help("Rule file, JSON of a Grafana dashboard, or text with a query on each line"),
-        Arg::new("query").long("query").action(ArgAction::Append).help("A query; repeatable"),
-        Arg::new("old")
-            .long("old")
-            .value_name("URL")
-            .required(true)
-            .help("Prometheus API of the old system, as in a Grafana data source"),
-        Arg::new("old.http.config.file")
-            .long("old.http.config.file")
-            .value_name("PATH")
-            .help("Credentials for the old system, in promtool's format"),
-        Arg::new("tenant").long("tenant").value_name("NAME").help("Tenant [default: all]"),
-        Arg::new("old-tenant")
-            .long("old-tenant")
-            .value_name("NAME")
-            .help("Tenant header for the old system [default: --tenant]"),
-        times::argument("start", "First time [default: an hour before --end]"),
-        times::argument("end", "Last time [default: 5 minutes ago]"),
-        Arg::new("step")
-            .long("step")
-            .value_name("DURATION")
-            .help("Time between the compared points [default: a 60th of the range]"),
-        Arg::new("tolerance")
-            .long("tolerance")
-            .value_name("FRACTION")
-            .value_parser(value_parser!(f64))
-            .default_value("1e-9")
-            .help("Relative difference up to which values are equal"),
-        Arg::new("ignore-label")
-            .long("ignore-label")
-            .value_name("LABEL")
-            .action(ArgAction::Append)
-            .help("Label to ignore in results, as tenant_id is with --tenant; repeatable"),
-        Arg::new("var")
-            .long("var")
-            .value_name("NAME=VALUE")
-            .action(ArgAction::Append)
-            .help("Value of a dashboard variable; repeatable"),
-    ];
-    asks_a_node(Command::new("compare").args(arguments))
-        .about("Send the same queries to another system and to granary, and print the differences")
-        .group(ArgGroup::new("queries").args(["FILE", "query"]).multiple(true).required(true))
-        .mut_arg("output", |output| output.hide(true))
-        .after_long_help(
-            "Example:\n  granary compare --old=http://mimir:8080/prometheus --tenant=team-a \
-             rules.yml\n\nExit status 1: a query differs or fails, or none has a result.",
-        )
+/// Send the same queries to another system and to granary, and print the differences
+#[derive(Args)]
+#[command(group = ArgGroup::new("input").args(["files", "query"]).multiple(true).required(true))]
+#[command(mut_args = times::explain, after_long_help = "\
+    Example:\n  granary compare --old=http://mimir:8080/prometheus --tenant=team-a rules.yml\n\n\
+    Exit status 1: a query differs or fails, or none has a result.")]
+pub(super) struct CompareFlags {
+    /// Rule file, JSON of a Grafana dashboard, or text with a query on each line
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// A query; repeatable
+    #[arg(long)]
+    query: Vec<String>,
+    /// Prometheus API of the old system, as in a Grafana data source
+    #[arg(long, value_name = "URL")]
+    old: String,
+    /// Credentials for the old system, in promtool's format
+    #[arg(long = "old.http.config.file", value_name = "PATH")]
+    old_login_file: Option<String>,
+    /// Tenant [default: all]
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// Tenant header for the old system [default: --tenant]
+    #[arg(long, value_name = "NAME")]
+    old_tenant: Option<String>,
+    /// First time [default: an hour before --end]
+    #[arg(long, value_name = "TIME")]
+    start: Option<String>,
+    /// Last time [default: 5 minutes ago]
+    #[arg(long, value_name = "TIME")]
+    end: Option<String>,
+    /// Time between the compared points [default: a 60th of the range]
+    #[arg(long, value_name = "DURATION")]
+    step: Option<String>,
+    /// Relative difference up to which values are equal
+    #[arg(long, value_name = "FRACTION", default_value = "1e-9")]
+    tolerance: f64,
+    /// Label to ignore in results, as tenant_id is with --tenant; repeatable
+    #[arg(long, value_name = "LABEL")]
+    ignore_label: Vec<String>,
+    /// Value of a dashboard variable; repeatable
+    #[arg(long, value_name = "NAME=VALUE")]
+    var: Vec<String>,
+    #[command(flatten)]
+    node: NodeFlags,
 }
 
 /// The times at which results are compared.
@@ -91,10 +84,11 @@ struct Times {
 }
 
 impl Times {
-    fn of(arguments: &ArgMatches, now_ms: i64) -> Result<Times, CliError> {
-        let end_ms = time_ms(arguments, "end", now_ms)?.unwrap_or(now_ms - SETTLED_MS);
-        let start_ms = time_ms(arguments, "start", now_ms)?.unwrap_or(end_ms - LENGTH_MS);
-        let step_ms = match arguments.get_one::<String>("step") {
+    fn of(flags: &CompareFlags, now_ms: i64) -> Result<Times, CliError> {
+        let end_ms = time_ms("end", flags.end.as_deref(), now_ms)?.unwrap_or(now_ms - SETTLED_MS);
+        let start_ms =
+            time_ms("start", flags.start.as_deref(), now_ms)?.unwrap_or(end_ms - LENGTH_MS);
+        let step_ms = match &flags.step {
             Some(text) => parse_duration_ms(text).ok().filter(|ms| *ms > 0 && ms % 1_000 == 0),
             None => Some(((end_ms - start_ms) / STEPS / 15_000).max(1) * 15_000),
         };
@@ -124,16 +118,16 @@ impl Times {
     }
 }
 
-pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
-    let times = Times::of(arguments, now_ms)?;
-    let mut queries = queries_of(arguments, times)?;
+pub(super) fn run(flags: &CompareFlags, now_ms: i64) -> Result<(), CliError> {
+    let times = Times::of(flags, now_ms)?;
+    let mut queries = queries_of(flags, times)?;
     let recorded = queries.iter().filter_map(|it| Some((it.records.clone()?, it.place.clone())));
     let recorded = BTreeMap::from_iter(recorded);
     let mut seen = BTreeSet::new();
     queries.retain(|query| seen.insert((query.text.clone(), query.omits_tenant_label)));
-    let leniency = leniency_of(arguments)?;
-    let tenant = single_tenant(arguments).cloned();
-    let [old, new] = remotes(arguments)?;
+    let leniency = leniency_of(flags)?;
+    let tenant = single_tenant(flags).cloned();
+    let [old, new] = remotes(flags)?;
     let runtime = runtime()?;
     let systems = Systems { old, new, tenant, times, leniency };
     runtime.block_on(systems.check_series())?;
@@ -201,57 +195,49 @@ fn report(place: &str, query: &str, outcome: &Outcome) -> String {
     format!("{}: {}\n{}", outcome.word(), printable(place), String::from_iter(lines))
 }
 
-fn texts<'a>(arguments: &'a ArgMatches, name: &str) -> impl Iterator<Item = &'a String> {
-    arguments.get_many::<String>(name).into_iter().flatten()
-}
-
 /// Only the header can name several tenants.
-fn single_tenant(arguments: &ArgMatches) -> Option<&String> {
-    arguments.get_one::<String>("tenant").filter(|tenant| !tenant.contains('|'))
+fn single_tenant(flags: &CompareFlags) -> Option<&String> {
+    flags.tenant.as_ref().filter(|tenant| !tenant.contains('|'))
 }
 
-fn queries_of(arguments: &ArgMatches, times: Times) -> Result<Vec<Query>, CliError> {
+fn queries_of(flags: &CompareFlags, times: Times) -> Result<Vec<Query>, CliError> {
     let mut variables = Variables::default();
-    for text in texts(arguments, "var") {
+    for text in &flags.var {
         let why = || CliError::Usage(format!("--var={} is not NAME=VALUE", printable(text)));
         let (name, value) = text.split_once('=').ok_or_else(why)?;
         variables.add(name, value);
     }
     variables.add_times(times.step_ms, times.start_ms..times.end_ms);
-    variables
-        .tenants
-        .extend(texts(arguments, "tenant").flat_map(|it| it.split('|')).map(String::from));
-    let mut all =
-        Vec::from_iter(texts(arguments, "query").map(|it| variables.query("--query", it)));
-    for path in arguments.get_many::<PathBuf>("FILE").into_iter().flatten() {
+    variables.tenants.extend(flags.tenant.iter().flat_map(|it| it.split('|')).map(String::from));
+    let mut all = Vec::from_iter(flags.query.iter().map(|it| variables.query("--query", it)));
+    for path in &flags.files {
         let found = queries::of_file(path, &variables);
         all.extend(found.map_err(|why| CliError::Usage(format!("{}: {why}", path.display())))?);
     }
     Ok(all)
 }
 
-fn leniency_of(arguments: &ArgMatches) -> Result<Leniency, CliError> {
-    let tolerance = arguments.get_one::<f64>("tolerance").copied().unwrap_or_default();
+fn leniency_of(flags: &CompareFlags) -> Result<Leniency, CliError> {
+    let tolerance = flags.tolerance;
     if !(0.0..1.0).contains(&tolerance) {
         return Err(CliError::Usage("--tolerance is a fraction below 1: 0.01 means 1%".to_owned()));
     }
-    let mut labels = BTreeSet::from_iter(texts(arguments, "ignore-label").cloned());
-    labels.extend(single_tenant(arguments).map(|_| TENANT_LABEL.to_owned()));
+    let mut labels = BTreeSet::from_iter(flags.ignore_label.iter().cloned());
+    labels.extend(single_tenant(flags).map(|_| TENANT_LABEL.to_owned()));
     Ok(Leniency { tolerance, labels, ..Leniency::default() })
 }
 
 /// The old system and granary.
-fn remotes(arguments: &ArgMatches) -> Result<[Remote; 2], CliError> {
-    let text = |name: &str| arguments.get_one::<String>(name).map(String::as_str);
-    let old = url_of("--old", text("old").unwrap_or_default())?;
-    let new = url_of("--node", text("node").unwrap_or_default())?;
-    if old == new && text("old-tenant").is_none() {
+fn remotes(flags: &CompareFlags) -> Result<[Remote; 2], CliError> {
+    let NodeFlags { node, login } = &flags.node;
+    let (old, new) = (url_of("--old", &flags.old)?, url_of("--node", node)?);
+    if old == new && flags.old_tenant.is_none() {
         return Err(CliError::Usage("--old and --node are the same server".to_owned()));
     }
-    let headers = naming(text("old-tenant").or(text("tenant")))?;
-    let old = Remote::new(old, headers, arguments, "old.http.config.file")?;
-    let mut headers = naming(text("tenant"))?;
+    let headers = naming(flags.old_tenant.as_deref().or(flags.tenant.as_deref()))?;
+    let old = Remote::new(old, headers, "old.http.config.file", flags.old_login_file.as_deref())?;
+    let mut headers = naming(flags.tenant.as_deref())?;
     headers.extend(saved_session(&new));
-    let new = Remote::new(new, headers, arguments, "http.config.file")?;
+    let new = Remote::new(new, headers, "http.config.file", login.login_file.as_deref())?;
     Ok([old, new])
 }

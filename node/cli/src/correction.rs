@@ -3,25 +3,29 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::responses::bucket::ListRequested;
+use api::responses::deletions::{
+    BegunCorrection, CorrectionCounts, CorrectionGaps, DeletionPreview, LabelPairs,
+};
 use blocks::backup::SavedBackup;
-use clap::{Arg, ArgAction, ArgMatches};
+use clap::Args;
 use cluster::state::{Backup, REVISION_LABEL};
 use journal::files::OsFiles;
 use proto::labels::METRIC_NAME;
 use proto::{Labels, STALE_NAN_BITS, TenantName};
 use ruler::backfill_client::{HOUR_MS, date};
-use serde::Deserialize;
 use storage::bucket::ClusterRecord;
 use storage::import::{Importer, Progress, Target};
 use storage::objstore::Bucket;
 use storage::{Chunk, StorageError, chunk};
 
 use super::admin::{ApiResponse, Question};
-use super::bucket::open_bucket_to_write;
+use super::arguments::NodeFlags;
+use super::bucket::BucketFlag;
 use super::cluster::is_confirmed;
 use super::grid::printable;
 use super::scratch::Scratch;
@@ -34,48 +38,31 @@ const PAUSE: Duration = Duration::from_millis(500);
 const PAUSES_MAX: u32 = 1_200;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
-type LabelPairs = BTreeMap<String, String>;
 /// By day, so that no block is too long for compaction.
 type Markers = BTreeMap<i64, BTreeMap<Labels, Vec<Chunk>>>;
 
-pub(super) fn arguments(help: &'static str) -> [Arg; 3] {
-    let switch = |arg: Arg| arg.action(ArgAction::SetTrue);
-    [
-        switch(Arg::new("replace").long("replace")).help(help),
-        switch(Arg::new("drop-unreplaced").long("drop-unreplaced"))
-            .requires("replace")
-            .help("Also delete the samples for which there are no new ones"),
-        switch(Arg::new("yes").long("yes")).requires("replace").help("Skip confirmation"),
-    ]
+#[derive(Args)]
+pub(super) struct CorrectionFlags {
+    // Each command has its own help for it.
+    #[arg(long)]
+    pub replace: bool,
+    /// Also delete the samples for which there are no new ones
+    #[arg(long, requires = "replace")]
+    drop_unreplaced: bool,
+    /// Skip confirmation
+    #[arg(long, requires = "replace")]
+    yes: bool,
 }
 
 /// The samples that a correction replaces.
 pub(super) struct Scope<'a> {
-    pub arguments: &'a ArgMatches,
+    pub node: &'a NodeFlags,
+    pub bucket: &'a BucketFlag,
+    pub tmp_dir: Option<&'a Path>,
+    pub flags: &'a CorrectionFlags,
     pub tenant: TenantName,
     pub selectors: Vec<String>,
     pub times: Range<i64>,
-}
-
-/// A correction whose revision is hidden until it is finished.
-#[derive(Deserialize)]
-pub(super) struct Begun {
-    pub revision: String,
-    pub began_ms: i64,
-}
-
-#[derive(Deserialize)]
-struct Difference {
-    series_before: usize,
-    series_after: usize,
-    cutoff_ms: Option<i64>,
-}
-
-/// What a node has found in one hour.
-#[derive(Deserialize)]
-struct Reviewed {
-    markers: Vec<(LabelPairs, Vec<i64>)>,
-    holes: Vec<(LabelPairs, i64)>,
 }
 
 #[derive(Default)]
@@ -86,31 +73,29 @@ struct Review {
     holes: BTreeMap<LabelPairs, i64>,
 }
 
-impl Begun {
-    /// The external label of its blocks.
-    pub(super) fn label(&self) -> (String, String) {
-        (REVISION_LABEL.to_owned(), self.revision.clone())
-    }
+/// The external label of a revision's blocks.
+pub(super) fn label_of(begun: &BegunCorrection) -> (String, String) {
+    (REVISION_LABEL.to_owned(), begun.revision.clone())
+}
 
-    /// A cluster that is restored from an older backup would show the revision beside the old
-    /// samples, so nothing may be uploaded before this returns.
-    pub(super) async fn await_backup(
-        &self,
-        bucket: &Bucket,
-        cluster: &str,
-    ) -> Result<(), StorageError> {
-        for pauses in 0..PAUSES_MAX {
-            if pauses == 10 {
-                eprintln!("waiting for the cluster's backup, which takes a minute after a restart");
-            }
-            let saved = saved_state(bucket, cluster).await?.series_deletions;
-            if saved.iter().any(|it| it.staged_revision() == Some(&self.revision)) {
-                return Ok(());
-            }
-            tokio::time::sleep(PAUSE).await;
+/// A cluster that is restored from an older backup would show the revision beside the old
+/// samples, so nothing may be uploaded before this returns.
+pub(super) async fn await_backup(
+    begun: &BegunCorrection,
+    bucket: &Bucket,
+    cluster: &str,
+) -> Result<(), StorageError> {
+    for pauses in 0..PAUSES_MAX {
+        if pauses == 10 {
+            eprintln!("waiting for the cluster's backup, which takes a minute after a restart");
         }
-        Err(StorageError::Invalid("the cluster saves no backup: see `granary status`".to_owned()))
+        let saved = saved_state(bucket, cluster).await?.series_deletions;
+        if saved.iter().any(|it| it.staged_revision() == Some(&begun.revision)) {
+            return Ok(());
+        }
+        tokio::time::sleep(PAUSE).await;
     }
+    Err(StorageError::Invalid("the cluster saves no backup: see `granary status`".to_owned()))
 }
 
 /// A cluster's last backup.
@@ -121,14 +106,15 @@ pub(super) async fn saved_state(bucket: &Bucket, cluster: &str) -> Result<Backup
 
 impl Scope<'_> {
     fn question(&self) -> Result<Question, CliError> {
-        let question = Question::below_api(self.arguments, &["admin", "tsdb", "delete_series"])?;
+        let question = Question::below_api(self.node, &["admin", "tsdb", "delete_series"])?;
         Ok(question.with("tenant", self.tenant.as_str()).in_form().waiting(RESPONSE_TIMEOUT))
     }
 
     fn request(&self) -> Result<Question, CliError> {
-        let question = self.question()?.with("replace", "true");
-        let question = self.selectors.iter().fold(question, |all, it| all.with("match[]", it));
-        Ok(question
+        Ok(self
+            .question()?
+            .with("replace", "true")
+            .with_all("match[]", &self.selectors)
             .with("start", &seconds(self.times.start))
             .with("end", &seconds(self.times.end - 1)))
     }
@@ -144,10 +130,12 @@ impl Scope<'_> {
 
     /// The metrics that have samples here, as far as the user may read them.
     pub(super) fn metrics(&self) -> BTreeSet<String> {
-        let found = Question::below_api(self.arguments, &["label", METRIC_NAME, "values"]);
+        let found = Question::below_api(self.node, &["label", METRIC_NAME, "values"]);
         let found = found.and_then(|question| {
-            let question = self.selectors.iter().fold(question, |all, it| all.with("match[]", it));
-            (question.with("tenant", self.tenant.as_str()).with("count_as_read", "false"))
+            question
+                .with_all("match[]", &self.selectors)
+                .with("tenant", self.tenant.as_str())
+                .with("count_as_read", "false")
                 .with("start", &seconds(self.times.start))
                 .with("end", &seconds(self.times.end - 1))
                 // Some names are better advice than none.
@@ -159,36 +147,41 @@ impl Scope<'_> {
 
     /// For `--dry-run`.
     pub(super) fn describe(&self) -> Result<(), CliError> {
-        let found: serde_json::Value = self.request()?.with("dry_run", "true").answer_of()?;
-        let series =
-            found["data"]["series"].as_u64().map_or("very many".into(), |it| it.to_string());
+        let found: ApiResponse<DeletionPreview> =
+            self.request()?.with("dry_run", "true").answer_of()?;
+        let series = found.data.series.map_or("very many".into(), |it| it.to_string());
         print(&format!("would replace {series} series {}\n", self.heading()))
     }
 
-    pub(super) fn begin(&self) -> Result<Begun, CliError> {
-        Ok(self.request()?.answer_of::<ApiResponse<Begun>>()?.data)
+    pub(super) fn begin(&self) -> Result<BegunCorrection, CliError> {
+        Ok(self.request()?.answer_of::<ApiResponse<BegunCorrection>>()?.data)
     }
 
     /// Returns the time from which a list has all that was uploaded.
     fn request_list(&self) -> Result<i64, CliError> {
-        let question = Question::post(self.arguments, &["bucket", "compact"])?;
-        let listed: serde_json::Value = question.answer_of().map_err(unchanged)?;
-        listed["since_ms"].as_i64().ok_or_else(|| unchanged("the node has no lease"))
+        let question = Question::post(self.node, &["bucket", "compact"])?;
+        let listed: ListRequested = question.answer_of().map_err(unchanged)?;
+        listed.since_ms.ok_or_else(|| unchanged("the node has no lease"))
     }
 
-    fn step(&self, begun: &Begun, listed_ms: i64, is_dry: bool) -> Result<Question, CliError> {
+    fn step(
+        &self,
+        begun: &BegunCorrection,
+        listed_ms: i64,
+        is_dry: bool,
+    ) -> Result<Question, CliError> {
         let question = self.question()?.with("revision", &begun.revision);
         Ok(question.with("listed_ms", &listed_ms.to_string()).with("dry_run", &is_dry.to_string()))
     }
 
-    fn review(&self, begun: &Begun, listed_ms: i64) -> Result<Review, CliError> {
+    fn review(&self, begun: &BegunCorrection, listed_ms: i64) -> Result<Review, CliError> {
         let mut review = Review::default();
         for start_ms in self.times.clone().step_by(HOUR_MS as usize) {
             let body = insist(|| {
                 let question = self.step(begun, listed_ms, true)?.with("start", &seconds(start_ms));
                 Ok(question.with("end", &seconds(start_ms + HOUR_MS - 1)))
             })?;
-            let found: ApiResponse<Reviewed> =
+            let found: ApiResponse<CorrectionGaps> =
                 serde_json::from_slice(&body).map_err(|it| CliError::Failed(it.to_string()))?;
             for (pairs, time_ms) in found.data.holes {
                 review.holes.entry(pairs).or_insert(time_ms);
@@ -206,10 +199,9 @@ impl Scope<'_> {
     }
 
     fn store(&self, markers: Markers, target: Target, now_ms: fn() -> i64) -> Result<(), CliError> {
-        let (bucket, runtime) = open_bucket_to_write(self.arguments)?;
-        let parent = self.arguments.get_one::<PathBuf>("tmp-dir").cloned();
+        let (bucket, runtime) = self.bucket.open_to_write()?;
         let stored = runtime.block_on(async {
-            let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms())?;
+            let scratch = Scratch::create(self.tmp_dir, now_ms())?;
             let tell = &mut |_: Progress<'_>| ();
             let mut importer =
                 Importer::open(&bucket, Arc::new(OsFiles), target, now_ms, tell).await?;
@@ -225,16 +217,16 @@ impl Scope<'_> {
     /// revision are empty.
     pub(super) fn finish(
         &self,
-        begun: &Begun,
+        begun: &BegunCorrection,
         gap: Option<String>,
         target: Target,
         now_ms: fn() -> i64,
     ) -> Result<(), CliError> {
         let mut listed_ms = self.request_list()?;
         let body = insist(|| self.step(begun, listed_ms, true)).map_err(unchanged)?;
-        let found: ApiResponse<Difference> = serde_json::from_slice(&body)
+        let found: ApiResponse<CorrectionCounts> = serde_json::from_slice(&body)
             .map_err(|error| unchanged(format!("the node's response is invalid: {error}")))?;
-        let Difference { series_before, series_after, cutoff_ms } = found.data;
+        let CorrectionCounts { series_before, series_after, cutoff_ms } = found.data;
         let Review { markers, holes } = self.review(begun, listed_ms).map_err(unchanged)?;
         eprintln!("This replaces {series_before} series {} with {series_after}.", self.heading());
         if let Some(time) = cutoff_ms.map(date) {
@@ -251,14 +243,14 @@ impl Scope<'_> {
             eprintln!("  {} at {}", printable(&series), date(*time_ms));
         }
         gap.iter().for_each(|gap| eprintln!("{gap}"));
-        if (!holes.is_empty() || gap.is_some()) && !self.arguments.get_flag("drop-unreplaced") {
+        if (!holes.is_empty() || gap.is_some()) && !self.flags.drop_unreplaced {
             return Err(unchanged("narrow the choice, or delete those too with --drop-unreplaced"));
         }
-        if !self.arguments.get_flag("yes") && !is_confirmed()? {
+        if !self.flags.yes && !is_confirmed()? {
             return Err(unchanged("--yes skips the question"));
         }
         if !markers.is_empty() {
-            let target = Target { labels: [begun.label()].into(), ..target };
+            let target = Target { labels: [label_of(begun)].into(), ..target };
             self.store(markers, target, now_ms).map_err(unchanged)?;
             listed_ms = self.request_list()?;
         }

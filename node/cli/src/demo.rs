@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use client::ClientError;
 
-pub use options::{DemoOptions, Parsed, parse};
+pub use options::{DemoOptions, parse};
 
 /// Time limit for one response of a node.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -128,12 +128,8 @@ enum End {
 /// milliseconds since the Unix epoch for the targets' samples.
 pub fn main(args: impl IntoIterator<Item = String>, wall_clock_ms: fn() -> i64) -> ExitCode {
     match parse(args) {
-        Parsed::Run(options) => run(&options, wall_clock_ms),
-        Parsed::Say(message) => {
-            // Help goes to stdout with status 0, an invalid flag to stderr with status 2.
-            let _ = message.print();
-            ExitCode::from(u8::try_from(message.exit_code()).unwrap_or(2))
-        }
+        Ok(options) => run(&options, wall_clock_ms),
+        Err(message) => crate::explain(&message),
     }
 }
 

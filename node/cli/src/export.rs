@@ -3,10 +3,8 @@
 //! `state` decides which piece comes next, `source` reads it, and `sink` writes it.
 
 use std::ops::Range;
-use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 use proto::TenantName;
 use ruler::backfill_client::date;
 use tokio::signal::ctrl_c;
@@ -17,13 +15,13 @@ use self::sender::Sender;
 use self::sink::Sink;
 use self::source::{Miss, Source};
 use self::state::{ExportState, Piece, StateFile};
-use super::arguments::{example, node_arguments};
 use super::grid::printable;
 use super::progress::Bar;
-use super::times::{self, time_ms};
+use super::times::time_ms;
 use super::{CliError, runtime};
 
 mod delivery;
+mod flags;
 mod frames;
 mod losses;
 mod receiver;
@@ -34,90 +32,13 @@ mod source;
 mod state;
 mod watch;
 
+pub(super) use flags::ExportFlags;
+
 const ALL_SERIES: &str = r#"{__name__=~".+"}"#;
 /// A node that is down or lacks data gets so long, which covers a restart.
 const PATIENCE: Duration = Duration::from_secs(60);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-
-pub(super) fn command() -> Command {
-    let switch = |arg: Arg| arg.action(ArgAction::SetTrue);
-    let arguments = [
-        Arg::new("TARGET")
-            .required(true)
-            .help("Directory for blocks, file or - for OpenMetrics, or URL for remote write"),
-        Arg::new("tenant").long("tenant").value_name("NAME").required(true).help("Tenant"),
-        Arg::new("format")
-            .long("format")
-            .value_name("FORMAT")
-            .value_parser(["blocks", "openmetrics", "remote-write"])
-            .help("What is written [default: remote-write for a URL, else blocks]"),
-        Arg::new("match")
-            .long("match")
-            .value_name("SELECTOR")
-            .action(ArgAction::Append)
-            .help("Only these series; repeatable"),
-        times::argument("start", "First time [default: all]"),
-        times::argument("end", "End of the times, exclusive [default: now]"),
-        switch(Arg::new("keep-replicas").long("keep-replicas"))
-            .help("Export each server of an HA pair with its replica label"),
-        switch(Arg::new("allow-incomplete").long("allow-incomplete"))
-            .help("Go on if nodes or blocks are missing, or a restore is due"),
-        switch(Arg::new("allow-downsampled").long("allow-downsampled"))
-            .help("Export the mean of each window where raw samples are gone"),
-        switch(Arg::new("allow-false-resets").long("allow-false-resets"))
-            .help("Go on if the servers of an HA pair disagree on a counter"),
-        switch(Arg::new("drop-stale-markers").long("drop-stale-markers"))
-            .help("Leave out stale markers, which OpenMetrics cannot hold"),
-        switch(Arg::new("drop-native-histograms").long("drop-native-histograms"))
-            .help("Leave out native histograms"),
-        switch(Arg::new("send-native-histograms").long("send-native-histograms"))
-            .help("Confirm that the receiver stores native histograms")
-            .conflicts_with("drop-native-histograms"),
-        switch(Arg::new("keep-going").long("keep-going"))
-            .help("Count the samples that the receiver refuses, and send the others"),
-        switch(Arg::new("trust-receiver").long("trust-receiver"))
-            .help("Count accepted samples as stored, even if the receiver may drop them"),
-        Arg::new("concurrency")
-            .long("concurrency")
-            .value_name("REQUESTS")
-            .value_parser(value_parser!(u32).range(1..=256))
-            .default_value("16")
-            .help("Most requests at a time, for remote write"),
-        Arg::new("request-samples")
-            .long("request-samples")
-            .value_name("SAMPLES")
-            .value_parser(value_parser!(u32).range(1..=100_000))
-            .default_value("10000")
-            .help("Most samples in a request, for remote write"),
-        Arg::new("target-tenant")
-            .long("target-tenant")
-            .value_name("NAME")
-            .help("Tenant header for remote write"),
-        Arg::new("target.http.config.file")
-            .long("target.http.config.file")
-            .value_name("PATH")
-            .help("Credentials for remote write, in promtool's format"),
-        Arg::new("state-file")
-            .long("state-file")
-            .value_name("PATH")
-            .value_parser(value_parser!(PathBuf))
-            .help("Records the progress [default: beside the output, or ./TENANT.export.json]"),
-    ];
-    Command::new("export")
-        .about("Write a tenant's samples as Prometheus blocks or OpenMetrics, or send them")
-        .long_about(
-            "Write a tenant's samples as Prometheus blocks or OpenMetrics, or send them.\n\n\
-             It fails rather than leave anything out, unless a flag allows that. A second run\n\
-             goes on where the first one stopped.",
-        )
-        .args(arguments)
-        .args(node_arguments())
-        .after_long_help(example(
-            "  granary export --tenant=team-a ./team-a\n  \
-             granary export --tenant=team-a --start=-30d http://victoria:8428/api/v1/write",
-        ))
-}
 
 struct Export<'a> {
     source: Source<'a>,
@@ -127,30 +48,31 @@ struct Export<'a> {
     bar: Bar,
 }
 
-pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), CliError> {
-    let name = arguments.get_one::<String>("tenant").map_or("", String::as_str);
-    let tenant = TenantName::new(name).map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
-    let mut selectors = Vec::from_iter(arguments.get_many("match").into_iter().flatten().cloned());
+pub(super) fn run(flags: &ExportFlags, now_ms: fn() -> i64) -> Result<(), CliError> {
+    let tenant =
+        TenantName::new(&flags.tenant).map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
+    let mut selectors = flags.selectors.clone();
     if selectors.is_empty() {
         selectors.push(ALL_SERIES.to_owned());
     }
-    let source = Source::new(arguments, tenant.clone(), selectors)?;
+    let source = Source::new(flags, tenant.clone(), selectors)?;
     let began_ms = now_ms();
-    let start_ms = time_ms(arguments, "start", began_ms)?.unwrap_or(0);
-    let end_ms = time_ms(arguments, "end", began_ms)?.unwrap_or(began_ms + 1);
+    let start_ms = time_ms("start", flags.start.as_deref(), began_ms)?.unwrap_or(0);
+    let end_ms = time_ms("end", flags.end.as_deref(), began_ms)?.unwrap_or(began_ms + 1);
     if start_ms >= end_ms {
         return Err(CliError::Usage("--start must be before --end".to_owned()));
     }
-    let target = sink::Target::of(arguments)?;
-    let path = arguments.get_one::<PathBuf>("state-file").cloned();
+    let target = sink::Target::of(flags)?;
+    let mut request = flags.to_repeat();
+    request.extend(target.name(flags.state_file.is_some()));
     let runtime = runtime()?;
     let bar = Bar::default();
     let start_ms = runtime.block_on(first_ms(&source, start_ms..end_ms, &bar))?;
-    let file = StateFile::lock(target.prepare(path, &tenant)?)?;
-    let state = match file.load(&request_of(arguments))? {
+    let file = StateFile::lock(target.prepare(flags.state_file.clone(), &tenant)?)?;
+    let state = match file.load(&request)? {
         Some(state) if state.totals.has_written() => state,
         unused => {
-            let why = match arguments.get_flag("allow-incomplete") {
+            let why = match flags.allow_incomplete {
                 true => {
                     "no available series has samples at these times: see --tenant, --match and \
                          --start, or whether nodes are down"
@@ -163,34 +85,19 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
                 Some(earlier) => earlier.began_ms,
                 None => target.check_unused().map(|()| began_ms)?,
             };
-            let mut state = ExportState::new(
-                request_of(arguments),
-                start_ms..end_ms,
-                target.lengths_ms(),
-                began_ms,
-            );
+            let mut state =
+                ExportState::new(request, start_ms..end_ms, target.lengths_ms(), began_ms);
             state.unconfirmed = unused.and_then(|earlier| earlier.unconfirmed);
             state
         }
     };
     file.save(&state)?;
-    let sink = Sink::open(target, arguments, &state, now_ms)?;
+    let sink = Sink::open(target, flags, &state, now_ms)?;
     let mut export = Export { source, sink, state, file, bar };
     let outcome = runtime.block_on(export.run_until_interrupted());
     export.bar.clear();
     outcome.map_err(|why| export.stopped(&why))?;
     export.state.report(export.sink.sender().is_some())
-}
-
-/// What a later run must repeat. The other flags may change, to get past an error.
-fn request_of(arguments: &ArgMatches) -> Vec<String> {
-    let names = ["tenant", "match", "start", "end", "format", "target-tenant"];
-    let each = names.iter().flat_map(|name| {
-        let values = arguments.get_many::<String>(name).into_iter().flatten();
-        values.map(move |value| format!("--{name}={value}"))
-    });
-    let keeps = arguments.get_flag("keep-replicas").then(|| "--keep-replicas".to_owned());
-    each.chain(keeps).chain(sink::name_of(arguments)).collect()
 }
 
 impl Export<'_> {

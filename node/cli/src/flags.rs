@@ -3,11 +3,13 @@
 
 use std::ffi::OsString;
 
+use clap::CommandFactory;
 use config::sections::find;
 use config::table::Kind;
 use config::{removed, thanos};
 
 use super::CliError;
+use super::query::QueryFlags;
 
 /// Takes `no-` before the name of a switch for the value `false`, as Thanos does.
 ///
@@ -64,7 +66,7 @@ pub(super) fn prepare(mut arguments: Vec<OsString>) -> Result<Vec<OsString>, Cli
 fn is_of_server(word: &str) -> bool {
     let Some(flag) = word.strip_prefix("--") else { return false };
     let name = flag.split_once('=').map_or(flag, |(name, _)| name);
-    let is_own = super::query::command().get_arguments().any(|own| own.get_long() == Some(name));
+    let is_own = QueryFlags::command().get_arguments().any(|own| own.get_long() == Some(name));
     !is_own && name != "help" && (find(name).is_some() || thanos::advice(name).is_some())
 }
 

@@ -1,8 +1,8 @@
 //! The command line of `granary`: what is typed, which command it is, what is printed, how it ends.
 //!
 //! ```text
-//! arguments -> command (the tree of commands; its flags come from the table of settings)
-//!           -> node | demo | bench | import | settings (config ...) | admin (ring, tenant, status)
+//! arguments -> command (the tree of commands)
+//!           -> the module of that command, with its flags; `admin` asks a node
 //!           -> text on stdout, a line on stderr for each error, exit status
 //! ```
 
@@ -13,7 +13,6 @@ mod bucket;
 mod check;
 mod cluster;
 mod command;
-mod compact;
 mod compare;
 mod completions;
 mod correction;
@@ -41,6 +40,7 @@ mod rules;
 mod scratch;
 mod series;
 mod sessions;
+mod setting_flags;
 mod settings;
 mod snapshot;
 mod status;
@@ -55,8 +55,9 @@ use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::ArgMatches;
+use clap::Parser;
 
+use command::Command;
 pub(crate) use error::CliError;
 
 /// Runs the command that the arguments of the process ask for.
@@ -75,71 +76,46 @@ fn run(arguments: impl IntoIterator<Item = OsString>, wall_clock_ms: fn() -> i64
         Ok(arguments) => arguments,
         Err(error) => return finish(Err(error)),
     };
-    let matches = match command::granary().try_get_matches_from(arguments) {
-        Ok(matches) => matches,
-        Err(said) => {
-            // Help goes to stdout with status 0, a wrong argument to stderr with status 2. If they
-            // are closed, nobody reads it.
-            let _ = said.print();
-            return ExitCode::from(u8::try_from(said.exit_code()).unwrap_or(2));
-        }
+    let command = match Command::try_parse_from(arguments) {
+        Ok(command) => command,
+        Err(message) => return explain(&message),
     };
-    let (name, arguments) = chosen(&matches);
-    match (name, arguments) {
-        ("demo", arguments) => demo::main(passed_on(arguments), wall_clock_ms),
-        ("bench", arguments) => match chosen(arguments) {
-            ("query", rest) => bench::query::main(passed_on(rest), wall_clock_ms),
-            (_, rest) => bench::main(passed_on(rest), wall_clock_ms),
-        },
-        ("node", arguments) => finish(node::run(arguments)),
-        ("rules", arguments) => rules::run(arguments, wall_clock_ms),
-        ("config", arguments) => {
-            finish(settings::text_of(arguments, wall_clock_ms()).and_then(|text| print(&text)))
-        }
-        ("compare", arguments) => finish(compare::run(arguments, wall_clock_ms())),
-        ("export", arguments) => finish(export::run(arguments, wall_clock_ms)),
-        ("usage", arguments) => finish(usage::run(arguments, wall_clock_ms())),
-        ("query", arguments) => finish(query::run(arguments, wall_clock_ms())),
-        ("import", arguments) => finish(import::run(arguments, wall_clock_ms)),
-        (name, arguments) => {
-            finish(text_of(name, arguments, wall_clock_ms).and_then(|text| print(&text)))
-        }
-    }
+    let silent = |()| String::new();
+    let text = match command {
+        Command::Demo { flags } => return demo::main(flags, wall_clock_ms),
+        Command::Bench(command) => return bench::main(command, wall_clock_ms),
+        Command::Rules(command) => return rules::run(command, wall_clock_ms),
+        Command::Node(flags) => node::run(flags).map(silent),
+        Command::Ring(command) => ring::text_of(command),
+        Command::Tenant(command) => tenant::text_of(command),
+        Command::Bucket(command) => bucket::text_of(command, wall_clock_ms),
+        Command::Status(admin) => status::show(&admin),
+        Command::Cluster(command) => cluster::text_of(command),
+        Command::Series(command) => series::text_of(command, wall_clock_ms()),
+        Command::Queries(command) => queries::text_of(command),
+        Command::Import(flags) => import::run(&flags, wall_clock_ms).map(silent),
+        Command::Compare(flags) => compare::run(&flags, wall_clock_ms()).map(silent),
+        Command::Export(flags) => export::run(&flags, wall_clock_ms).map(silent),
+        Command::Query(flags) => query::run(&flags, wall_clock_ms()).map(silent),
+        Command::Usage(flags) => usage::run(&flags, wall_clock_ms()).map(silent),
+        Command::Retention(command) => retention::text_of(command),
+        Command::Snapshot(admin) => snapshot::text_of(&admin),
+        Command::Login(flags) => login::login(&flags.node),
+        Command::Logout(flags) => login::logout(&flags.node),
+        Command::Whoami(admin) => login::whoami(&admin, admin.output),
+        Command::PreStop(flags) => pre_stop::run(&flags),
+        Command::Config(command) => settings::text_of(command, wall_clock_ms()),
+        Command::Completions { shell } => Ok(completions::script(shell)),
+        Command::Version => Ok(format!("granary {}\n", env!("CARGO_PKG_VERSION"))),
+    };
+    finish(text.and_then(|text| print(&text)))
 }
 
-/// The command that was typed.
-fn chosen(matches: &ArgMatches) -> (&str, &ArgMatches) {
-    matches.subcommand().expect("every command with commands below it requires one of them")
-}
-
-/// The arguments of `demo` and `bench`, which have parsers of their own.
-fn passed_on(matches: &ArgMatches) -> Vec<String> {
-    matches.get_many::<String>("arguments").into_iter().flatten().cloned().collect()
-}
-
-/// The output of a command that only prints.
-fn text_of(name: &str, arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<String, CliError> {
-    match name {
-        "version" => Ok(format!("granary {}\n", env!("CARGO_PKG_VERSION"))),
-        "completions" => Ok(completions::text_of(arguments)),
-        "status" => status::show(arguments),
-        "login" => login::login(arguments),
-        "logout" => login::logout(arguments),
-        "whoami" => login::whoami(arguments),
-        "series" => series::text_of(arguments, now_ms()),
-        "queries" => queries::text_of(arguments),
-        "cluster" => match chosen(arguments) {
-            ("restore", arguments) => restore::text_of(arguments),
-            (_, arguments) => cluster::recover(arguments),
-        },
-        "pre-stop" => pre_stop::run(arguments),
-        "retention" => retention::text_of(arguments),
-        "snapshot" => snapshot::text_of(arguments),
-        "ring" => ring::text_of(arguments),
-        "bucket" => bucket::text_of(arguments, now_ms),
-        "tenant" => tenant::text_of(arguments),
-        other => Err(CliError::Usage(format!("the command {other} does nothing"))),
-    }
+/// Help goes to stdout with status 0, and a wrong argument to stderr with status 2.
+fn explain(message: &clap::Error) -> ExitCode {
+    // If the stream is closed, nobody reads it.
+    let _ = message.print();
+    ExitCode::from(u8::try_from(message.exit_code()).unwrap_or(2))
 }
 
 /// For a command that sends requests.

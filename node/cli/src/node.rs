@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use clap::ArgMatches;
 use run::process::run_node;
 use tokio::runtime::Runtime;
 
 use super::error::chain;
+use super::setting_flags::SettingFlags;
 use super::{CliError, settings, zone};
 
 /// How long the process waits for work on the disk after the node has stopped.
 const EXIT_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Runs a node with the configuration that flags, environment and file give.
-pub(super) fn run(arguments: &ArgMatches) -> Result<(), CliError> {
-    let mut config = settings::load(arguments)?;
+pub(super) fn run(flags: SettingFlags) -> Result<(), CliError> {
+    let mut config = settings::load(flags)?;
     telemetry::logs::start(&config.log);
     config.warnings().iter().for_each(|text| tracing::warn!("{text}"));
     let runtime = tokio::runtime::Builder::new_multi_thread()

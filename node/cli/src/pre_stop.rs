@@ -4,12 +4,12 @@
 //! before its pods are deleted.
 
 use std::fs::File;
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use api::responses::ring::Rings;
 use api::responses::status::NodeStatus;
-use clap::ArgMatches;
+use clap::Args;
 use client::kubernetes::{Pod, SERVICE_ACCOUNT};
 use config::value::duration;
 use config::{LogConfig, LogFormat, LogLevel};
@@ -17,6 +17,7 @@ use serde::de::IgnoredAny;
 
 use super::CliError;
 use super::admin::Question;
+use super::arguments::{NodeFlags, example};
 
 /// Pause between two looks. A removed node serves nothing, so the pod should end soon after.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
@@ -25,6 +26,25 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Errors in a row until it gives up.
 const ERRORS_MAX: u32 = 60;
 
+/// Drain this pod's node on scale-down; for the preStop hook of a StatefulSet
+#[derive(Args)]
+#[command(mut_arg("node", |node| node.help("HTTP address of this pod's node")))]
+#[command(after_long_help = example(
+    "  granary pre-stop --http.config.file=/etc/granary/login.yml"
+))]
+pub(super) struct PreStopFlags {
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Name of this pod [default: $POD_NAME, else $HOSTNAME]
+    #[arg(long, value_name = "NAME")]
+    pod: Option<String>,
+    /// How long to wait for Services to stop sending requests to the pod
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
+    delay: String,
+    #[arg(long, hide = true, default_value = SERVICE_ACCOUNT)]
+    service_account: PathBuf,
+}
+
 enum Drain {
     UnderWay,
     Done,
@@ -32,8 +52,8 @@ enum Drain {
     Cancelled,
 }
 
-pub(super) fn run(arguments: &ArgMatches) -> Result<String, CliError> {
-    drain_if_scaled_away(arguments).inspect_err(|error| {
+pub(super) fn run(flags: &PreStopFlags) -> Result<String, CliError> {
+    drain_if_scaled_away(flags).inspect_err(|error| {
         if open_log_of_node().is_some() {
             tracing::error!(%error, "the preStop hook has failed");
         }
@@ -53,16 +73,12 @@ fn open_log_of_node() -> Option<()> {
     telemetry::logs::start_with(&LogConfig { level: LogLevel::Error, format }, output).then_some(())
 }
 
-fn drain_if_scaled_away(arguments: &ArgMatches) -> Result<String, CliError> {
-    let pod = pod_of(arguments)?;
-    let delay = arguments.get_one::<String>("delay").map(String::as_str).unwrap_or_default();
+fn drain_if_scaled_away(flags: &PreStopFlags) -> Result<String, CliError> {
+    let PreStopFlags { node, pod, delay, service_account: account } = flags;
+    let pod = pod_of(pod.clone())?;
     let delay =
         duration(delay).map_err(|why| CliError::Usage(format!("--delay: {delay:?} {why}")))?;
-    let account = arguments.get_one::<String>("service-account");
-    let account = Path::new(account.map_or(SERVICE_ACCOUNT, String::as_str));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| CliError::Failed(format!("cannot start the runtime: {error}")))?;
+    let runtime = super::runtime()?;
     // Requests still arrive for a moment after the pod has left its Services.
     let (replicas, ()) =
         runtime.block_on(async { tokio::join!(pod.replicas(account), tokio::time::sleep(delay)) });
@@ -73,7 +89,7 @@ fn drain_if_scaled_away(arguments: &ArgMatches) -> Result<String, CliError> {
     if !pod.is_scaled_away(replicas) {
         return Ok(format!("no drain: {name} has {replicas} replicas\n"));
     }
-    drain(arguments).map_err(|why| {
+    drain(node).map_err(|why| {
         CliError::Failed(format!(
             "the node stops without a drain, so answers may lack its samples until you scale \
              {name} up again: {why}"
@@ -82,19 +98,19 @@ fn drain_if_scaled_away(arguments: &ArgMatches) -> Result<String, CliError> {
     Ok("the node is removed, and no sample is missing without it\n".to_owned())
 }
 
-fn pod_of(arguments: &ArgMatches) -> Result<Pod, CliError> {
+fn pod_of(given: Option<String>) -> Result<Pod, CliError> {
     let of_variables = ["POD_NAME", "HOSTNAME"].iter().find_map(|name| std::env::var(name).ok());
-    let name = arguments.get_one::<String>("pod").cloned().or(of_variables).unwrap_or_default();
+    let name = given.or(of_variables).unwrap_or_default();
     Pod::of_name(&name).ok_or_else(|| {
         CliError::Usage(format!("--pod: {name:?} is no pod of a StatefulSet, such as granary-3"))
     })
 }
 
 /// The pod's grace period is the time limit.
-fn drain(arguments: &ArgMatches) -> Result<(), String> {
+fn drain(node: &NodeFlags) -> Result<(), String> {
     let mut errors = 0;
     loop {
-        match advance(arguments) {
+        match advance(node) {
             Ok(Drain::Done) => return Ok(()),
             Ok(Drain::Cancelled) => return Err("the cluster has no bucket".to_owned()),
             Ok(Drain::UnderWay) => errors = 0,
@@ -107,21 +123,21 @@ fn drain(arguments: &ArgMatches) -> Result<(), String> {
 }
 
 /// Looks at the node, and starts its drain unless that is under way.
-fn advance(arguments: &ArgMatches) -> Result<Drain, CliError> {
-    let rings: Rings = Question::get(arguments, &["ring"])?.answer_of()?;
+fn advance(node: &NodeFlags) -> Result<Drain, CliError> {
+    let rings: Rings = Question::get(node, &["ring"])?.answer_of()?;
     if rings.has_left {
         return Ok(Drain::Done);
     }
     let own = rings.node.as_str();
     let mut replicas = rings.hashrings.iter().flat_map(|ring| &ring.nodes);
-    if replicas.any(|node| node.id == rings.node && node.removal_ms.is_some()) {
-        Question::post(arguments, &["nodes", own, "undrain"])?.answer_of::<IgnoredAny>()?;
+    if replicas.any(|it| it.id == rings.node && it.removal_ms.is_some()) {
+        Question::post(node, &["nodes", own, "undrain"])?.answer_of::<IgnoredAny>()?;
         return Ok(Drain::Cancelled);
     }
-    let status: NodeStatus = Question::get(arguments, &["status"])?.answer_of()?;
+    let status: NodeStatus = Question::get(node, &["status"])?.answer_of()?;
     let member = status.cluster.members.iter().find(|member| member.id == rings.node);
     if member.is_some_and(|member| member.state != "leaving") {
-        Question::post(arguments, &["nodes", own, "drain"])?.answer_of::<IgnoredAny>()?;
+        Question::post(node, &["nodes", own, "drain"])?.answer_of::<IgnoredAny>()?;
     }
     Ok(Drain::UnderWay)
 }

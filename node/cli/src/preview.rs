@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use clap::ArgMatches;
+use api::responses::rules::RuleGroups;
 use config::Config;
 use proto::labels::METRIC_NAME;
 use proto::{KeyedMap, Labels, Matcher, SeriesId, TenantName};
 use query::{Engine, QueryTimes};
-use serde::Deserialize;
+use ruler::status::{GroupStatus, RuleKind, RuleStatus};
 use serde::de::DeserializeOwned;
 use tenants::limits::LabelLimits;
 use tenants::limits_file::Limits;
@@ -16,6 +16,7 @@ use write::relabeling::{Fate, Relabeler};
 
 use super::CliError;
 use super::admin::{ApiResponse, Question};
+use super::arguments::NodeFlags;
 use super::grid::{Grid, printable};
 
 /// A series is current if it has a sample in this time.
@@ -24,29 +25,6 @@ const CURRENT_SECONDS: i64 = 15 * 60;
 const SERIES_MAX: usize = 100_000;
 /// Most metrics and rules that are listed for a tenant.
 const LISTED_MAX: usize = 50;
-
-#[derive(Deserialize)]
-struct Groups {
-    groups: Vec<Group>,
-}
-
-#[derive(Deserialize)]
-struct Group {
-    name: String,
-    rules: Vec<Rule>,
-}
-
-#[derive(Deserialize)]
-struct Rule {
-    name: String,
-    #[serde(rename = "type")]
-    kind: String,
-    query: String,
-    #[serde(default)]
-    labels: BTreeMap<String, String>,
-    #[serde(default)]
-    annotations: BTreeMap<String, String>,
-}
 
 /// What a rule reads.
 struct Inputs {
@@ -58,12 +36,16 @@ struct Inputs {
 }
 
 impl Inputs {
-    fn of(group: &Group, rule: &Rule, tenant_label: &str) -> Inputs {
+    fn of(group: &GroupStatus, rule: &RuleStatus, tenant_label: &str) -> Inputs {
         let plan = Engine::default().prepare(&rule.query, QueryTimes::Instant(0));
         let requests = plan.iter().flat_map(|plan| plan.requests());
         let mut selectors = Vec::from_iter(requests.map(|request| request.matchers.clone()));
         selectors.iter_mut().for_each(|matchers| matchers.retain(|it| it.name() != tenant_label));
-        let texts = rule.labels.values().chain(rule.annotations.values());
+        let annotations = match &rule.kind {
+            RuleKind::Alerting { annotations, .. } => Some(annotations.values()),
+            RuleKind::Recording => None,
+        };
+        let texts = rule.labels.values().chain(annotations.into_iter().flatten());
         let templates = texts.filter(|text| text.contains("{{") && text.contains("query"));
         let rule = format!("{}: {}", group.name, rule.name);
         Inputs { rule, selectors, templates: templates.cloned().collect() }
@@ -180,7 +162,7 @@ fn more(count: usize, what: &str) -> String {
 
 /// Reads the current series and rules of a cluster.
 struct Reader<'a> {
-    arguments: &'a ArgMatches,
+    node: &'a NodeFlags,
     start: String,
     warnings: BTreeSet<String>,
 }
@@ -191,7 +173,7 @@ impl Reader<'_> {
         path: &[&str],
         params: &[(&str, &str)],
     ) -> Result<T, CliError> {
-        let question = Question::below_api(self.arguments, path)?.with("start", &self.start);
+        let question = Question::below_api(self.node, path)?.with("start", &self.start);
         let question = question.with("count_as_read", "false").with("tenant_label", "true");
         let question = params.iter().fold(question, |question, (name, it)| question.with(name, it));
         let response: ApiResponse<T> = question.answer_of()?;
@@ -209,7 +191,7 @@ impl Reader<'_> {
         let of_tenant = ("tenant", tenant);
         // Every node has the definitions, even if an evaluator is down.
         let params = [of_tenant, ("exclude_alerts", "true"), ("partial_response", "true")];
-        let Groups { groups } = self.get(&["rules"], &params)?;
+        let RuleGroups { groups, .. } = self.get(&["rules"], &params)?;
         let rules = groups.iter().flat_map(|group| group.rules.iter().map(move |it| (group, it)));
         let mut preview = Preview {
             relabeler,
@@ -222,7 +204,7 @@ impl Reader<'_> {
         // Rules write these, and their results are not relabelled.
         let mut recorded = BTreeSet::from(["ALERTS", "ALERTS_FOR_STATE"]);
         for (group, rule) in rules {
-            if rule.kind == "recording" {
+            if matches!(rule.kind, RuleKind::Recording) {
                 recorded.insert(&rule.name);
             }
             preview.unaffected.push(Inputs::of(group, rule, label));
@@ -245,13 +227,13 @@ impl Reader<'_> {
 }
 
 pub(super) fn text_of(
-    arguments: &ArgMatches,
+    node: &NodeFlags,
     config: &Config,
     limits: &Limits,
     now_ms: i64,
 ) -> Result<String, CliError> {
     let start = (now_ms / 1000 - CURRENT_SECONDS).to_string();
-    let mut reader = Reader { arguments, start, warnings: BTreeSet::new() };
+    let mut reader = Reader { node, start, warnings: BTreeSet::new() };
     let label = &config.receive.tenant_label;
     let mut text = String::new();
     for name in reader.get::<Vec<String>>(&["label", label, "values"], &[])? {

@@ -1,113 +1,98 @@
 //! `granary queries ...`.
 
-use clap::builder::PossibleValuesParser;
-use clap::{Arg, ArgMatches, Command};
+use api::responses::queries::{ActiveQueries, Coverage, TopQueries};
+use clap::{Args, Subcommand, ValueEnum};
 use query::syntax::{duration_text, parse};
-use serde::Deserialize;
-use telemetry::tracking::top::TopQuery;
 use telemetry::tracking::{ActiveQuery, Description};
 
+use super::CliError;
 use super::admin::Question;
-use super::arguments::{asks_a_node, example, group};
+use super::arguments::{AdminFlags, example};
 use super::grid::{Grid, printable};
-use super::{CliError, chosen};
 
-/// The values of `--by`, and the lists that they choose.
-const ORDERS: [(&str, &str); 5] = [
-    ("time", "topBySumDuration"),
-    ("cpu", "topBySumCpu"),
-    ("average", "topByAvgDuration"),
-    ("memory", "topByAvgMemoryUsage"),
-    ("count", "topByCount"),
-];
 const WHO: [&str; 5] = ["TENANT", "USER", "DASHBOARD", "PANEL", "QUERY"];
 
-#[derive(Deserialize)]
-struct Active {
-    data: Vec<ActiveQuery>,
-    total: usize,
-    nodes_missing: usize,
-    #[serde(default)]
-    warnings: Vec<String>,
+/// Find and cancel expensive queries
+#[derive(Subcommand)]
+#[command(after_long_help = example("  granary queries top"))]
+pub(super) enum QueriesCommand {
+    /// List the queries that are running or waiting on any node
+    #[command(after_long_help = example("  granary queries ls --tenant=team-a"))]
+    Ls(ListFlags),
+    /// List the most expensive recent queries of all nodes
+    #[command(after_long_help = example("  granary queries top --dashboard=k8s-pods --panel=7"))]
+    Top {
+        #[command(flatten)]
+        list: ListFlags,
+        /// What to sort by; time and cpu are totals over all runs
+        #[arg(long, value_name = "MEASURE", default_value = "time")]
+        by: Measure,
+        /// How far to look back, at most 1h
+        #[arg(long, value_name = "DURATION", default_value = "10m")]
+        since: String,
+        /// How many queries to list
+        #[arg(long, value_name = "COUNT", default_value = "20")]
+        limit: String,
+    },
+    /// Cancel a running query on whichever node runs it
+    #[command(after_long_help = example("  granary queries cancel 5d1f02aa00c4e1b7"))]
+    Cancel {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// ID of the query, from `granary queries ls`
+        id: String,
+    },
 }
 
-#[derive(Deserialize)]
-struct Top {
-    nodes_missing: usize,
-    #[serde(default)]
-    warnings: Vec<String>,
-    #[serde(flatten)]
-    lists: serde_json::Map<String, serde_json::Value>,
+#[derive(Args)]
+pub(super) struct ListFlags {
+    #[command(flatten)]
+    admin: AdminFlags,
+    /// Show only the queries of this tenant
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// Show only the queries of this Grafana dashboard
+    #[arg(long, value_name = "UID")]
+    dashboard: Option<String>,
+    /// Show only the queries of this Grafana panel
+    #[arg(long, value_name = "ID")]
+    panel: Option<String>,
 }
 
-fn list(name: &'static str) -> Command {
-    asks_a_node(Command::new(name)).args([
-        Arg::new("tenant")
-            .long("tenant")
-            .value_name("NAME")
-            .help("Show only the queries of this tenant"),
-        Arg::new("dashboard")
-            .long("dashboard")
-            .value_name("UID")
-            .help("Show only the queries of this Grafana dashboard"),
-        Arg::new("panel")
-            .long("panel")
-            .value_name("ID")
-            .help("Show only the queries of this Grafana panel"),
-    ])
-}
-
-pub(super) fn command() -> Command {
-    let ls = list("ls")
-        .about("List the queries that are running or waiting on any node")
-        .after_long_help(example("  granary queries ls --tenant=team-a"));
-    let by = Arg::new("by")
-        .long("by")
-        .value_name("MEASURE")
-        .help("What to sort by; time and cpu are totals over all runs");
-    let top = list("top")
-        .about("List the most expensive recent queries of all nodes")
-        .args([
-            by.value_parser(PossibleValuesParser::new(ORDERS.map(|(name, _)| name)))
-                .default_value("time"),
-            Arg::new("since")
-                .long("since")
-                .value_name("DURATION")
-                .help("How far to look back, at most 1h")
-                .default_value("10m"),
-            Arg::new("limit")
-                .long("limit")
-                .value_name("COUNT")
-                .help("How many queries to list")
-                .default_value("20"),
-        ])
-        .after_long_help(example("  granary queries top --dashboard=k8s-pods --panel=7"));
-    let cancel = asks_a_node(Command::new("cancel"))
-        .about("Cancel a running query on whichever node runs it")
-        .arg(Arg::new("ID").required(true).help("ID of the query, from `granary queries ls`"))
-        .after_long_help(example("  granary queries cancel 5d1f02aa00c4e1b7"));
-    group("queries", "Find and cancel expensive queries", "  granary queries top")
-        .subcommands([ls, top, cancel])
-}
-
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    let (name, arguments) = chosen(arguments);
-    let value = |name| arguments.get_one::<String>(name).map_or("", String::as_str);
-    if name == "cancel" {
-        let question = Question::post(arguments, &["queries", value("ID"), "cancel"])?;
-        return question.ask(|query: &ActiveQuery| format!("canceled {}\n", one_line(&query.of)));
+impl ListFlags {
+    fn question(&self, route: &str) -> Result<Question, CliError> {
+        Ok(Question::below_api(&self.admin, &["status", route])?
+            .with_all("tenant", &self.tenant)
+            .with_all("dashboard", &self.dashboard)
+            .with_all("panel", &self.panel))
     }
-    let route = if name == "ls" { "active_queries" } else { "top_queries" };
-    let mut question = Question::below_api(arguments, &["status", route])?;
-    for filter in ["tenant", "dashboard", "panel"] {
-        question = question.with(filter, value(filter));
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(super) enum Measure {
+    Time,
+    Cpu,
+    Average,
+    Memory,
+    Count,
+}
+
+pub(super) fn text_of(command: QueriesCommand) -> Result<String, CliError> {
+    match command {
+        QueriesCommand::Ls(list) => {
+            list.question("active_queries")?.ask(list.admin.output, active_table)
+        }
+        QueriesCommand::Top { list, by, since, limit } => (list.question("top_queries")?)
+            .with("maxLifetime", &since)
+            .with("topN", &limit)
+            .ask(list.admin.output, |top: &TopQueries| top_table(top, by)),
+        QueriesCommand::Cancel { admin, id } => {
+            Question::post(&admin, &["queries", &id, "cancel"])?
+                .ask(admin.output, |query: &ActiveQuery| {
+                    format!("canceled {}\n", one_line(&query.of))
+                })
+        }
     }
-    if name == "ls" {
-        return question.ask(active_table);
-    }
-    let order = ORDERS.iter().find(|(name, _)| *name == value("by")).unwrap_or(&ORDERS[0]).1;
-    let question = question.with("maxLifetime", value("since")).with("topN", value("limit"));
-    question.ask(|top: &Top| top_table(top, order))
 }
 
 /// The query on one line, as `blocked_queries` matches it.
@@ -137,13 +122,13 @@ fn range(ms: u64) -> String {
     if ms == 0 { String::new() } else { duration_text((ms / 1000 * 1000) as i64) }
 }
 
-fn missing_note(nodes: usize, warnings: &[String]) -> String {
-    let of_nodes = (nodes > 0)
+fn missing_note(Coverage { nodes_missing: nodes, warnings, .. }: &Coverage) -> String {
+    let of_nodes = (*nodes > 0)
         .then(|| format!("the queries of {nodes} nodes that did not respond are missing"));
     of_nodes.iter().chain(warnings).map(|text| format!("warning: {}\n", printable(text))).collect()
 }
 
-fn active_table(active: &Active) -> String {
+fn active_table(active: &ActiveQueries) -> String {
     let own = ["ID", "NODE", "STATE", "TIME", "CPU", "MEMORY", "RANGE"];
     let mut grid = Grid::new(&[&own[..], &WHO].concat());
     for query in &active.data {
@@ -163,15 +148,21 @@ fn active_table(active: &Active) -> String {
         0 => grid.render(),
         more => format!("{}and {more} newer queries\n", grid.render()),
     };
-    text + &missing_note(active.nodes_missing, &active.warnings)
+    text + &missing_note(&active.coverage)
 }
 
-fn top_table(top: &Top, order: &str) -> String {
-    let rows = top.lists.get(order).and_then(|rows| Vec::<TopQuery>::deserialize(rows).ok());
-    let rows = rows.unwrap_or_default();
+fn top_table(top: &TopQueries, by: Measure) -> String {
+    let order = match by {
+        Measure::Time => "topBySumDuration",
+        Measure::Cpu => "topBySumCpu",
+        Measure::Average => "topByAvgDuration",
+        Measure::Memory => "topByAvgMemoryUsage",
+        Measure::Count => "topByCount",
+    };
+    let rows = top.lists.get(order).map_or(&[][..], Vec::as_slice);
     let own = ["COUNT", "FAILED", "TIME", "AVERAGE", "CPU", "MEMORY", "RANGE"];
     let mut grid = Grid::new(&[&own[..], &WHO].concat());
-    for query in &rows {
+    for query in rows {
         let cells = vec![
             query.count.to_string(),
             query.failures.to_string(),
@@ -189,5 +180,5 @@ fn top_table(top: &Top, order: &str) -> String {
     } else {
         grid.render()
     };
-    text + &missing_note(top.nodes_missing, &top.warnings)
+    text + &missing_note(&top.coverage)
 }

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::Parser;
 use ruler::backfill_client::date;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::admin::{ApiResponse, Question};
-use super::arguments::{example, node_arguments, output};
+use super::arguments::{NodeFlags, RowOutput, example};
 use super::grid::{Grid, printable};
+use super::partial::PartialFlag;
 use super::times::{self, seconds, time_ms};
 use super::{CliError, notation, partial, print};
 
@@ -52,63 +53,71 @@ struct Series {
     histograms: Vec<Point>,
 }
 
-pub(super) fn command() -> Command {
-    let arguments = [
-        Arg::new("QUERY").required(true).help("PromQL expression"),
-        Arg::new("tenant").long("tenant").value_name("NAME").help("Tenant [default: all]"),
-        times::argument("time", "Time of an instant query [default: now]").conflicts_with("start"),
-        times::argument("start", "First time of a range query"),
-        times::argument("end", "Its last time [default: now]").requires("start"),
-        Arg::new("step")
-            .long("step")
-            .value_name("DURATION")
-            .requires("start")
-            .help("Time between its points [default: a 250th of the range]"),
-        partial::argument(),
-    ];
-    Command::new("query")
-        .about("Run a PromQL query, and print the result as a table, JSON or CSV")
-        .args(arguments)
-        .args(node_arguments())
-        .arg(output(&["table", "json", "csv"]))
-        .after_long_help(example(
-            "  granary query 'count(up) by (tenant_id)'\n  \
-             granary query --tenant=team-a --start=-1d --step=1h -o csv 'sum(up)'",
-        ))
+/// Run a PromQL query, and print the result as a table, JSON or CSV
+#[derive(Parser)]
+#[command(mut_args = times::explain, after_long_help = example(
+    "  granary query 'count(up) by (tenant_id)'\n  \
+     granary query --tenant=team-a --start=-1d --step=1h -o csv 'sum(up)'"
+))]
+pub(super) struct QueryFlags {
+    /// PromQL expression
+    query: String,
+    /// Tenant [default: all]
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// Time of an instant query [default: now]
+    #[arg(long, value_name = "TIME", conflicts_with = "start")]
+    time: Option<String>,
+    /// First time of a range query
+    #[arg(long, value_name = "TIME")]
+    start: Option<String>,
+    /// Its last time [default: now]
+    #[arg(long, value_name = "TIME", requires = "start")]
+    end: Option<String>,
+    /// Time between its points [default: a 250th of the range]
+    #[arg(long, value_name = "DURATION", requires = "start")]
+    step: Option<String>,
+    #[command(flatten)]
+    partial: PartialFlag,
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: RowOutput,
 }
 
-pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
-    let text = |name: &str| arguments.get_one::<String>(name).cloned();
-    let time = |name: &str| time_ms(arguments, name, now_ms);
-    if text("tenant").is_some_and(|tenant| tenant.is_empty()) {
+pub(super) fn run(flags: &QueryFlags, now_ms: i64) -> Result<(), CliError> {
+    let tenant = flags.tenant.as_deref();
+    if tenant == Some("") {
         return Err(CliError::Usage("--tenant is empty".to_owned()));
     }
-    let mut form = vec![("query", text("QUERY")), ("tenant", text("tenant"))];
-    let start_ms = time("start")?;
-    if let Some(start_ms) = start_ms {
-        let end_ms = time("end")?.unwrap_or(now_ms);
-        let step = text("step").unwrap_or(((end_ms - start_ms) / STEPS / 1_000).max(1).to_string());
-        let range = [("start", seconds(start_ms)), ("end", seconds(end_ms)), ("step", step)];
-        form.extend(range.map(|(name, value)| (name, Some(value))));
-    }
-    form.push(("time", time("time")?.map(seconds)));
-    let path = if start_ms.is_some() { "query_range" } else { "query" };
-    let mut question = Question::below_api(arguments, &[path])?;
-    for (name, value) in form.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))) {
-        question = question.with(name, value);
-    }
-    let question = partial::apply(arguments, question).in_form().waiting(RESPONSE_TIMEOUT);
+    let question = match time_ms("start", flags.start.as_deref(), now_ms)? {
+        Some(start_ms) => {
+            let end_ms = time_ms("end", flags.end.as_deref(), now_ms)?.unwrap_or(now_ms);
+            let step = ((end_ms - start_ms) / STEPS / 1_000).max(1).to_string();
+            Question::below_api(&flags.node, &["query_range"])?
+                .with("start", &seconds(start_ms))
+                .with("end", &seconds(end_ms))
+                .with("step", flags.step.as_ref().unwrap_or(&step))
+        }
+        None => {
+            let time = time_ms("time", flags.time.as_deref(), now_ms)?.map(seconds);
+            Question::below_api(&flags.node, &["query"])?.with_all("time", time)
+        }
+    };
+    let question = question.with("query", &flags.query).with_all("tenant", tenant);
+    let question = flags.partial.apply(question).in_form().waiting(RESPONSE_TIMEOUT);
     let (body, response): (_, Response) =
         question.text_and_answer().map_err(partial::naming_flag)?;
     let rows = rows(response.data);
-    let unknown = text("tenant").filter(|tenant| rows.is_empty() && is_unknown(arguments, tenant));
-    print(&match text("output").as_deref() {
-        Some("json") => format!("{}\n", body.trim_end()),
-        Some("csv") => csv(rows),
-        _ => table(rows),
+    let unknown = tenant.filter(|tenant| rows.is_empty() && is_unknown(&flags.node, tenant));
+    print(&match flags.output {
+        RowOutput::Json => format!("{}\n", body.trim_end()),
+        RowOutput::Csv => csv(rows),
+        RowOutput::Table => table(rows),
     })?;
     if let Some(tenant) = unknown {
-        eprintln!("note: the tenant {} has no series at any time", printable(&tenant));
+        eprintln!("note: the tenant {} has no series at any time", printable(tenant));
     }
     response.warnings.iter().for_each(|text| eprintln!("warning: {}", printable(text)));
     response.infos.iter().for_each(|text| eprintln!("note: {}", printable(text)));
@@ -116,8 +125,8 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
 }
 
 /// Whether the name of a tenant is probably a typo.
-fn is_unknown(arguments: &ArgMatches, tenant: &str) -> bool {
-    let names = Question::below_api(arguments, &["labels"]).and_then(|question| {
+fn is_unknown(node: &NodeFlags, tenant: &str) -> bool {
+    let names = Question::below_api(node, &["labels"]).and_then(|question| {
         let question = question.with("tenant", tenant).with("limit", "1");
         question.waiting(LOOKUP_TIMEOUT).answer_of::<ApiResponse<Vec<String>>>()
     });

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
-use clap::ArgMatches;
 use client::login::Http;
 use client::{cause_of, post_form};
 use env::server::tenancy::TENANT_HEADERS;
@@ -75,15 +74,15 @@ pub(super) struct Failure {
 }
 
 impl Remote {
-    /// `login` is the flag for the file with the credentials.
+    /// `file` has the credentials, and is the value of `flag`.
     pub(super) fn new(
         url: Url,
         headers: HeaderMap,
-        arguments: &ArgMatches,
-        login: &str,
+        flag: &str,
+        file: Option<&str>,
     ) -> Result<Remote, CliError> {
-        let file = arguments.get_one::<String>(login).filter(|path| !path.is_empty());
-        let http = client_for(headers, file.map(|path| (login, Path::new(path))))?;
+        let file = file.filter(|path| !path.is_empty());
+        let http = client_for(headers, file.map(|path| (flag, Path::new(path))))?;
         Ok(Remote { url, http })
     }
 

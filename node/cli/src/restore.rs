@@ -1,23 +1,9 @@
-//! `granary cluster restore`.
+//! What `granary cluster restore` prints.
 
 use blocks::rebuild::Rebuilt;
-use clap::ArgMatches;
 use query::functions::rfc3339;
 
-use super::CliError;
-use super::admin::Question;
 use super::grid::{Grid, printable};
-
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    let mut question = Question::post(arguments, &["cluster", "restore"])?;
-    if let Some(cluster) = arguments.get_one::<String>("CLUSTER") {
-        question = question.with("from", cluster);
-    }
-    if arguments.get_flag("force") {
-        question = question.with("force", "true");
-    }
-    question.ask(report)
-}
 
 pub(super) const TO_BE_DELETED: &str = "To be deleted";
 
@@ -31,7 +17,7 @@ fn time(time_ms: i64) -> String {
     rfc3339(time_ms.div_euclid(1_000))
 }
 
-fn report(rebuilt: &Rebuilt) -> String {
+pub(super) fn report(rebuilt: &Rebuilt) -> String {
     let Rebuilt { from, rule_groups, routes, deletions, .. } = rebuilt;
     let ran = rebuilt.ran_until_ms.map(|at_ms| format!(", last seen at {}", time(at_ms)));
     let mut text = format!(

@@ -1,14 +1,14 @@
 //! `granary retention apply`.
 
 use api::responses::bucket::ExpiredBlocks;
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::Subcommand;
 use query::functions::rfc3339;
 use storage::survey::Amount;
 use tenants::retention::time_text;
 
 use super::CliError;
 use super::admin::Question;
-use super::arguments::{asks_a_node, example, group};
+use super::arguments::{AdminFlags, example};
 use super::cluster::is_confirmed;
 use super::grid::{Grid, printable};
 
@@ -18,36 +18,45 @@ const PENDING_RULES: &str = "Changed rules in by_selector wait for --delete-dela
     does not end that wait. To shorten it, remove them, lower that flag on all nodes, and add them \
     again.\n";
 
-pub(super) fn command() -> Command {
-    let lines = "  granary retention apply --dry-run\n  granary retention apply";
-    let flags = [("dry-run", "Only show what would be deleted"), ("yes", "Skip confirmation")];
-    let apply =
-        asks_a_node(Command::new("apply"))
-            .about("Delete expired blocks now, without waiting for --delete-delay")
-            .args(flags.map(|(name, help)| {
-                Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
-            }))
-            .after_long_help(example(lines));
-    group("retention", "Free space after shortening a retention", lines).subcommand(apply)
+const EXAMPLES: &str = "  granary retention apply --dry-run\n  granary retention apply";
+
+/// Free space after shortening a retention
+#[derive(Subcommand)]
+#[command(after_long_help = example(EXAMPLES))]
+pub(super) enum RetentionCommand {
+    /// Delete expired blocks now, without waiting for --delete-delay
+    #[command(after_long_help = example(EXAMPLES))]
+    Apply {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// Only show what would be deleted
+        #[arg(long)]
+        dry_run: bool,
+        /// Skip confirmation
+        #[arg(long)]
+        yes: bool,
+    },
 }
 
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    let (_, arguments) = arguments.subcommand().expect("clap requires the only subcommand");
+pub(super) fn text_of(command: RetentionCommand) -> Result<String, CliError> {
+    let RetentionCommand::Apply { admin, dry_run, yes } = command;
     let path = ["retention", "apply"];
-    let preview = Question::post(arguments, &path)?.with("dry_run", "true");
+    let preview = Question::post(&admin, &path)?.with("dry_run", "true");
     let found: ExpiredBlocks = preview.answer_of()?;
-    if arguments.get_flag("dry-run") || is_empty(&found) {
-        return preview.ask(|found: &ExpiredBlocks| preview_text(found) + "Nothing was changed.\n");
+    if dry_run || is_empty(&found) {
+        return preview.ask(admin.output, |found: &ExpiredBlocks| {
+            preview_text(found) + "Nothing was changed.\n"
+        });
     }
     eprint!("{}", preview_text(&found));
-    let mut apply = Question::post(arguments, &path)?;
-    if !arguments.get_flag("yes") {
+    let mut apply = Question::post(&admin, &path)?;
+    if !yes {
         if !is_confirmed()? {
             return Err(CliError::Failed("nothing was deleted; --yes skips the question".into()));
         }
         apply = apply.with("checksum", &found.checksum);
     }
-    apply.ask(|_: &ExpiredBlocks| {
+    apply.ask(admin.output, |_: &ExpiredBlocks| {
         "the nodes now delete the expired blocks: --dry-run shows what is left\n".to_owned()
     })
 }

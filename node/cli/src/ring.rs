@@ -1,27 +1,89 @@
 //! `granary ring ...`.
 
-use std::fmt::Write;
 use std::time::Duration;
 
-use api::responses::ring::{AcceptedLoss, ChangedNode, Ring, Rings};
-use clap::ArgMatches;
-use cluster::state::{DEFAULT_HASHRING, GlobRoute};
+use api::responses::ring::{AcceptedLoss, ChangedNode, Rings};
+use clap::Subcommand;
 use config::TimeBound;
 
 use super::admin::Question;
-use super::grid::{Grid, printable};
-use super::{CliError, chosen};
+use super::arguments::{AdminFlags, NodeFlags, example};
+use super::grid::printable;
+use table::table;
+
+mod table;
+use super::CliError;
 
 /// Pause between two looks at a node that is being removed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// What `granary ring ...` prints.
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    match chosen(arguments) {
-        ("show", arguments) => Question::get(arguments, &["ring"])?.ask(table),
-        ("accept-loss", arguments) => {
-            let path = ["ring", argument(arguments, "HASHRING"), "accept-loss"];
-            Question::post(arguments, &path)?.ask(|accepted: &AcceptedLoss| {
+/// Inspect and change the hashrings
+#[derive(Subcommand)]
+#[command(after_long_help = example("  granary ring show"))]
+pub(super) enum RingCommand {
+    /// Show the hashrings with their nodes and shard ownership
+    #[command(after_long_help = example("  granary ring show -o json"))]
+    Show(AdminFlags),
+    /// Decommission a running node: it uploads its data, and can then be stopped
+    #[command(after_long_help = example("  granary ring drain granary-3"))]
+    Drain {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// Names or IDs of the nodes
+        #[arg(value_name = "NODE", required = true)]
+        names: Vec<String>,
+    },
+    /// Cancel a drain, so that the node accepts writes again
+    #[command(after_long_help = example("  granary ring undrain granary-3"))]
+    Undrain {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// Name or ID of the node
+        #[arg(value_name = "NODE")]
+        name: String,
+    },
+    /// Remove a node whose disk is lost: the other nodes upload their copies
+    #[command(long_about = "\
+        Remove a node whose disk is lost: the other nodes upload their copies.\n\n\
+        This happens automatically when an empty node starts with its name, or after\n\
+        --cluster.replace-after. If a hashring has lost so many disks that samples\n\
+        may be gone, you must confirm which disks will not come back: name all of\n\
+        their nodes in one command.")]
+    #[command(after_long_help = example("  granary ring remove 5d1f02aa00c4e1b7"))]
+    Remove {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// Names or IDs of the nodes
+        #[arg(value_name = "NODE", required = true)]
+        names: Vec<String>,
+    },
+    /// Change a hashring's replication factor for new samples
+    #[command(after_long_help = example("  granary ring set default --replication-factor=3"))]
+    Set {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// Name of the hashring
+        hashring: String,
+        /// Copies of each sample. Writes wait for all of 1 or 2, else for a majority
+        #[arg(long = "replication-factor")]
+        copies: u32,
+    },
+    /// Clear the warnings about samples that a hashring has lost
+    #[command(after_long_help = example("  granary ring accept-loss default"))]
+    AcceptLoss {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// Name of the hashring
+        hashring: String,
+    },
+}
+
+pub(super) fn text_of(command: RingCommand) -> Result<String, CliError> {
+    match command {
+        RingCommand::Show(admin) => Question::get(&admin, &["ring"])?.ask(admin.output, table),
+        RingCommand::AcceptLoss { admin, hashring } => {
+            let question = Question::post(&admin, &["ring", &hashring, "accept-loss"])?;
+            question.ask(admin.output, |accepted: &AcceptedLoss| {
                 let hashring = printable(&accepted.hashring);
                 if accepted.damaged {
                     return format!(
@@ -38,29 +100,23 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
                 text
             })
         }
-        ("set", arguments) => {
-            let copies = arguments.get_one::<u32>("replication-factor").copied().unwrap_or(0);
-            set(argument(arguments, "HASHRING"), copies, arguments)
-        }
-        ("undrain", arguments) => {
-            let path = ["nodes", argument(arguments, "NODE"), "undrain"];
-            Question::post(arguments, &path)?.ask(|changed: &ChangedNode| {
+        RingCommand::Set { admin, hashring, copies } => set(&hashring, copies, &admin),
+        RingCommand::Undrain { admin, name } => {
+            let question = Question::post(&admin, &["nodes", &name, "undrain"])?;
+            question.ask(admin.output, |changed: &ChangedNode| {
                 format!("node {} joins its hashring again\n", printable(&changed.id))
             })
         }
-        (change, arguments) => remove(change, arguments),
+        RingCommand::Drain { admin, names } => remove("drain", &names, &admin),
+        RingCommand::Remove { admin, names } => remove("remove", &names, &admin),
     }
 }
 
-fn argument<'a>(arguments: &'a ArgMatches, name: &str) -> &'a str {
-    arguments.get_one::<String>(name).map(String::as_str).unwrap_or_default()
-}
-
 /// Changes the copies that a hashring keeps, and waits until all nodes go by that.
-fn set(name: &str, copies: u32, arguments: &ArgMatches) -> Result<String, CliError> {
-    let question = Question::post(arguments, &["ring", name])?;
+fn set(name: &str, copies: u32, asked: &NodeFlags) -> Result<String, CliError> {
+    let question = Question::post(asked, &["ring", name])?;
     question.with("replication_factor", &copies.to_string()).answer_of::<serde_json::Value>()?;
-    let look = Question::get(arguments, &["ring"])?;
+    let look = Question::get(asked, &["ring"])?;
     let copies = if copies == 1 { "one copy".to_owned() } else { format!("{copies} copies") };
     let mut is_told = false;
     loop {
@@ -89,28 +145,22 @@ fn set(name: &str, copies: u32, arguments: &ArgMatches) -> Result<String, CliErr
 }
 
 /// Asks for the removal of nodes, and waits until it is done.
-fn remove(change: &str, arguments: &ArgMatches) -> Result<String, CliError> {
-    let names = arguments.get_many::<String>("NODE").into_iter().flatten();
+fn remove(change: &str, names: &[String], asked: &NodeFlags) -> Result<String, CliError> {
     // A node may be given by its ID, but a loss is recorded under its name.
-    let before: Rings = Question::get(arguments, &["ring"])?.answer_of()?;
+    let before: Rings = Question::get(asked, &["ring"])?.answer_of()?;
     let mut removed = Vec::new();
     for name in names {
         let ChangedNode { id, .. } =
-            Question::post(arguments, &["nodes", name, change])?.answer_of()?;
+            Question::post(asked, &["nodes", name, change])?.answer_of()?;
         let node = before.hashrings.iter().flat_map(|ring| &ring.nodes).find(|it| it.id == id);
         removed.push((node.map_or(name, |node| &node.name), id));
     }
-    let texts = removed.iter().map(|(name, id)| wait_removed(change, name, id, arguments));
+    let texts = removed.iter().map(|(name, id)| wait_removed(change, name, id, asked));
     texts.collect()
 }
 
-fn wait_removed(
-    change: &str,
-    name: &str,
-    id: &str,
-    arguments: &ArgMatches,
-) -> Result<String, CliError> {
-    let look = Question::get(arguments, &["ring"])?;
+fn wait_removed(change: &str, name: &str, id: &str, asked: &NodeFlags) -> Result<String, CliError> {
+    let look = Question::get(asked, &["ring"])?;
     let name = printable(name);
     let mut last = String::new();
     let mut has_begun = false;
@@ -243,195 +293,5 @@ fn progress(rings: &Rings, id: &str) -> Progress {
     })
 }
 
-fn table(rings: &Rings) -> String {
-    let texts: Vec<String> = rings.hashrings.iter().map(|one| ring(one, rings)).collect();
-    match texts.is_empty() {
-        true => "no hashrings yet\n".to_owned(),
-        false => texts.join("\n"),
-    }
-}
-
-/// `None` if no node names a zone.
-fn failure_domain(ring: &Ring) -> Option<String> {
-    let domain = &ring.failure_domain;
-    if ring.nodes.iter().all(|node| node.zone.is_empty()) {
-        return None;
-    }
-    Some(match (&ring.failure_domain_reason, ring.disks_spare) {
-        (Some(reason), _) => format!("{domain}, not zone: {reason}"),
-        (None, 0) => format!("{domain}; no other zone may fail now"),
-        (None, 1) => format!("{domain}; 1 whole zone may fail"),
-        (None, zones) => format!("{domain}; {zones} whole zones may fail"),
-    })
-}
-
-fn tenants_of(ring: &Ring, all: &Rings) -> String {
-    const REST: &str = "every tenant that is not routed elsewhere";
-    let routed = [&ring.tenants[..], &ring.tenant_globs].concat().join(", ");
-    let mut globs = all.hashrings.iter().flat_map(|ring| &ring.tenant_globs);
-    let has_rest = ring.name == DEFAULT_HASHRING && globs.all(|glob| glob != GlobRoute::ALL);
-    match (routed.is_empty(), ring.has_tenants) {
-        (true, false) => "none".to_owned(),
-        (true, true) => REST.to_owned(),
-        (false, _) if has_rest => format!("{routed}, and {REST}"),
-        (false, _) => routed,
-    }
-}
-
-fn ring(ring: &Ring, all: &Rings) -> String {
-    let tenants = tenants_of(ring, all);
-    let spare = match ring.disks_spare {
-        0 => "no disk may be lost now".to_owned(),
-        1 => "1 disk may be lost".to_owned(),
-        disks => format!("{disks} disks may be lost"),
-    };
-    let mut text = String::new();
-    writeln!(
-        text,
-        "hashring {}: epoch {}, replication factor {}, {} shards; {spare}; tenants: {}",
-        printable(&ring.name),
-        ring.epoch,
-        ring.replication_factor,
-        ring.shards.len(),
-        printable(&tenants)
-    )
-    .expect("writing to a text cannot fail");
-    if let Some(domain) = failure_domain(ring) {
-        writeln!(text, "Failure domain: {}", printable(&domain))
-            .expect("writing to a text cannot fail");
-    }
-    for problem in &ring.problems {
-        writeln!(text, "Warning: {}", printable(problem)).expect("writing to a text cannot fail");
-    }
-    for (node, time_ms) in ring.nodes.iter().filter_map(|node| Some((node, node.removal_ms?))) {
-        writeln!(text, "{} is removed {}", printable(&node.name), when(time_ms))
-            .expect("writing to a text cannot fail");
-    }
-    if let Some(loss) = &ring.loss {
-        let nodes = printable(&Vec::from_iter(loss.nodes.iter().cloned()).join(", "));
-        let name = printable(&ring.name);
-        writeln!(
-            text,
-            "It may have lost samples with the disks of {nodes}: granary ring accept-loss {name}"
-        )
-        .expect("writing to a text cannot fail");
-    }
-    let headings =
-        ["NODE", "ID", "ADDRESS", "ZONE", "STATE", "LIVE", "VOTES", "SHARDS", "PRIMARY", "UPLOADS"];
-    let mut grid = Grid::new(&headings);
-    let word = |is_so: bool| if is_so { "yes" } else { "no" }.to_owned();
-    for node in &ring.nodes {
-        let owned = ring.shards.iter().filter(|owners| owners.contains(&node.id)).count();
-        let primary = ring.shards.iter().filter(|owners| owners.first() == Some(&node.id)).count();
-        grid.row(vec![
-            node.name.clone(),
-            node.id.clone(),
-            node.address.clone(),
-            node.zone.clone(),
-            node.state.clone(),
-            word(node.live),
-            word(node.votes),
-            owned.to_string(),
-            primary.to_string(),
-            word(node.uploads),
-        ]);
-    }
-    text + &grid.render()
-}
-
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn rings() -> Rings {
-        let text = r#"{"node":"n1","lease_valid":true,"has_left":false,"members":[],
-            "hashrings":[{"name":"default","epoch":7,
-            "ack_copies":2,"read_copies":2,"failure_domain":"node","takes_writes":true,"problems":[],
-            "tenant_globs":[],"has_tenants":true,"failure_domain_reason":"a has none",
-            "replication_factor":2,"disks_spare":0,"loss":null,"tenants":[],"nodes":[
-            {"id":"n1","name":"a","address":"a:1","zone":"","state":"active","live":true,
-            "votes":true,"uploads":true,"uploaded":false},
-            {"id":"n2","name":"b","address":"b:1","zone":"z","state":"lost","live":false,
-            "votes":false,"uploads":false,"uploaded":false}],
-            "shards":[["n1","n2"],["n2","n1"],["n1","n2"]]},
-            {"name":"h0","epoch":1,
-            "ack_copies":2,"read_copies":2,"failure_domain":"node","takes_writes":true,"problems":[],
-            "tenant_globs":[],"has_tenants":true,"replication_factor":1,"disks_spare":1,
-            "loss":{"times":{"from_ms":1,"to_ms":2},"nodes":["x","y"]},"tenants":["a","b"],
-            "nodes":[],"shards":[]}]}"#;
-        serde_json::from_str(text).expect("valid")
-    }
-
-    #[test]
-    fn a_node_without_a_hashring_is_removed_once_it_is_no_member() {
-        assert_eq!(progress(&rings(), "q"), Progress::Removed);
-        let rings = Rings { members: vec!["q".to_owned()], ..rings() };
-        assert!(matches!(progress(&rings, "q"), Progress::Waits(_)));
-    }
-
-    #[test]
-    fn a_removal_that_may_have_lost_samples_says_so() {
-        let text = |name| removed("remove", name, &rings()).unwrap();
-        assert!(text("b").contains("the bucket has all samples"));
-        assert!(text("y").contains("lost with the disks of x, y"));
-        assert!(removed("drain", "y", &rings()).is_err());
-    }
-
-    #[test]
-    fn a_drain_without_a_bucket_fails_if_samples_may_be_lost() {
-        let text = |change, name| expiring(change, name, "q", &rings(), 5);
-        assert!(text("drain", "b").unwrap().contains("Keep it running"));
-        let error = text("drain", "y").unwrap_err().to_string();
-        assert!(error.contains("Keep it running") && error.contains("may be lost"), "{error}");
-        assert!(text("remove", "y").unwrap().contains("may be lost"));
-    }
-
-    #[test]
-    fn a_route_to_the_default_ring_does_not_hide_its_other_tenants() {
-        let mut all = rings();
-        all.hashrings[0].tenants.push("c".to_owned());
-        assert!(tenants_of(&all.hashrings[0], &all).starts_with("c, and every tenant"));
-        all.hashrings[1].tenant_globs.push("*".to_owned());
-        assert_eq!(tenants_of(&all.hashrings[0], &all), "c");
-    }
-
-    #[test]
-    fn a_ring_shows_who_owns_how_much() {
-        assert_eq!(
-            table(&rings()),
-            "hashring default: epoch 7, replication factor 2, 3 shards; no disk may be lost now; \
-             tenants: every tenant that is not routed elsewhere\n\
-             Failure domain: node, not zone: a has none\n\
-             NODE  ID  ADDRESS  ZONE  STATE   LIVE  VOTES  SHARDS  PRIMARY  UPLOADS\n\
-             a     n1  a:1      -     active  yes   yes    3       2        yes\n\
-             b     n2  b:1      z     lost    no    no     3       1        no\n\
-             \n\
-             hashring h0: epoch 1, replication factor 1, 0 shards; 1 disk may be lost; \
-             tenants: a, b\n\
-             It may have lost samples with the disks of x, y: granary ring accept-loss h0\n\
-             NODE  ID  ADDRESS  ZONE  STATE  LIVE  VOTES  SHARDS  PRIMARY  UPLOADS\n"
-        );
-    }
-
-    #[test]
-    fn the_removal_of_a_node_ends_when_it_is_in_no_ring() {
-        let mut rings = rings();
-        let waits = |rings: &Rings, node| match progress(rings, node) {
-            Progress::Waits(text) => text,
-            other => panic!("{node}: {other:?}"),
-        };
-        assert!(waits(&rings, "n2").contains("blocks of a"));
-        assert_eq!(progress(&rings, "n1"), Progress::TakesPart);
-        assert_eq!(progress(&rings, "n3"), Progress::Removed);
-        rings.lease_valid = false;
-        assert!(waits(&rings, "n3").contains("in touch"), "it may know of no removal");
-        rings.hashrings[0].nodes[0].state = "leaving".to_owned();
-        assert!(waits(&rings, "n1").contains("blocks of a"), "it has not uploaded all");
-        rings.hashrings[0].nodes[0].uploaded = true;
-        assert!(waits(&rings, "n1").contains("waits"), "a lost lease is no removal");
-        rings.has_left = true;
-        assert_eq!(progress(&rings, "n1"), Progress::Removed);
-        rings.hashrings[0].nodes[1].removal_ms = Some(5);
-        assert_eq!(progress(&rings, "n2"), Progress::Expires(5));
-    }
-}
+mod tests;

@@ -5,13 +5,13 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Args, Subcommand};
 use cluster::state::GroupKey;
 use config::{FILE_BYTES_MAX, read_file};
 use rules::{FileGroup, UnknownKeys};
 use tenants::stored_group::pack;
 
-use super::{CliError, chosen, finish, print};
+use super::{CliError, finish, print};
 
 mod backfill;
 mod junit;
@@ -30,91 +30,80 @@ const FEATURES: [&str; 5] = [
     "promql-extended-range-selectors",
 ];
 
-pub(super) fn command() -> Command {
-    let files =
-        Arg::new("files").value_name("FILE").num_args(1..).value_parser(value_parser!(PathBuf));
-    let unknown = Arg::new("ignore-unknown-fields")
-        .long("ignore-unknown-fields")
-        .action(ArgAction::SetTrue)
-        .help("Ignore unknown keys in rule files");
-    let features = Arg::new("enable-feature")
-        .long("enable-feature")
-        .value_name("NAME")
-        .value_delimiter(',')
-        .action(ArgAction::Append)
-        .help("PromQL features; all but promql-delayed-name-removal are always on");
-    let check = Command::new("check")
-        .about("Check rule files and PrometheusRule objects")
-        .arg(files.clone().help("Rule files [default: standard input]"))
-        .arg(
-            Arg::new("lint")
-                .long("lint")
-                .value_parser(["all", "duplicate-rules", "none"])
-                .value_delimiter(',')
-                .default_value("duplicate-rules")
-                .help("Additional checks to run"),
-        )
-        .arg(
-            Arg::new("lint-fatal")
-                .long("lint-fatal")
-                .action(ArgAction::SetTrue)
-                .help("Exit with status 3 if a lint fails"),
-        )
-        .arg(unknown.clone())
-        .arg(features.clone())
-        .arg(
-            Arg::new("query.lookback-delta")
-                .long("query.lookback-delta")
-                .value_name("DURATION")
-                .help("Accepted for promtool compatibility; has no effect"),
-        )
-        .after_long_help(
-            "Example:\n  granary rules check rules/*.yml\n\nExit status 1: a file is invalid.",
-        );
-    let files = files.required(true).help("Test files in promtool's format");
-    let test = unit_tests::command().args([files, unknown, features]);
-    Command::new("rules")
-        .about("List, check, test and backfill recording and alerting rules")
-        .subcommand_required(true)
-        .arg_required_else_help(true)
-        .subcommands([list::command(), check, test, backfill::command()])
+/// List, check, test and backfill recording and alerting rules
+#[derive(Subcommand)]
+pub(super) enum RulesCommand {
+    Ls(list::RuleListFlags),
+    Check(RuleCheckFlags),
+    Test(unit_tests::TestFlags),
+    Backfill(backfill::BackfillFlags),
 }
 
-pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> ExitCode {
-    let (name, arguments) = chosen(arguments);
-    if name == "ls" {
-        return finish(list::text_of(arguments).and_then(|text| print(&text)));
-    } else if name == "backfill" {
-        return finish(backfill::run(arguments, now_ms));
+/// Check rule files and PrometheusRule objects
+#[derive(Args)]
+#[command(after_long_help = "\
+    Example:\n  granary rules check rules/*.yml\n\nExit status 1: a file is invalid.")]
+pub(super) struct RuleCheckFlags {
+    /// Rule files [default: standard input]
+    #[arg(value_name = "FILE")]
+    files: Vec<PathBuf>,
+    /// Additional checks to run
+    #[arg(long, value_delimiter = ',', default_value = "duplicate-rules")]
+    #[arg(value_parser = ["all", "duplicate-rules", "none"])]
+    lint: Vec<String>,
+    /// Exit with status 3 if a lint fails
+    #[arg(long)]
+    lint_fatal: bool,
+    #[command(flatten)]
+    syntax: SyntaxFlags,
+    /// Accepted for promtool compatibility; has no effect
+    #[arg(long = "query.lookback-delta", value_name = "DURATION")]
+    _lookback_delta: Option<String>,
+}
+
+#[derive(Args)]
+struct SyntaxFlags {
+    /// Ignore unknown keys in rule files
+    #[arg(long)]
+    ignore_unknown_fields: bool,
+    /// PromQL features; all but promql-delayed-name-removal are always on
+    #[arg(long = "enable-feature", value_name = "NAME", value_delimiter = ',')]
+    features: Vec<String>,
+}
+
+impl SyntaxFlags {
+    fn unknown_keys(&self) -> UnknownKeys {
+        if self.ignore_unknown_fields { UnknownKeys::Ignored } else { UnknownKeys::Refused }
     }
-    let files: Vec<&PathBuf> = arguments.get_many("files").into_iter().flatten().collect();
-    let unknown = match arguments.get_flag("ignore-unknown-fields") {
-        true => UnknownKeys::Ignored,
-        false => UnknownKeys::Refused,
-    };
-    for feature in features(arguments).filter(|name| !name.is_empty() && !FEATURES.contains(name)) {
-        eprintln!("WARNING: --enable-feature={feature} is unknown, and changes nothing");
+
+    fn warn_of_unknown_features(&self) {
+        let named = self.features.iter().filter(|name| !name.is_empty());
+        for feature in named.filter(|name| !FEATURES.contains(&name.as_str())) {
+            eprintln!("WARNING: --enable-feature={feature} is unknown, and changes nothing");
+        }
     }
-    let status = match name {
-        "check" => check(&files, arguments, unknown),
-        _ => unit_tests::run(&files, arguments, unknown),
+}
+
+pub(super) fn run(command: RulesCommand, now_ms: fn() -> i64) -> ExitCode {
+    let status = match command {
+        RulesCommand::Ls(flags) => list::text_of(&flags).and_then(|it| print(&it)).map(|()| 0),
+        RulesCommand::Check(flags) => check(&flags),
+        RulesCommand::Test(flags) => unit_tests::run(&flags),
+        RulesCommand::Backfill(flags) => backfill::run(&flags, now_ms).map(|()| 0),
     };
     status.map_or_else(|error| finish(Err(error)), ExitCode::from)
 }
 
-fn features(arguments: &ArgMatches) -> impl Iterator<Item = &str> {
-    arguments.get_many::<String>("enable-feature").into_iter().flatten().map(String::as_str)
-}
-
-fn check(files: &[&PathBuf], arguments: &ArgMatches, unknown: UnknownKeys) -> Result<u8, CliError> {
-    let lints = arguments.get_many::<String>("lint").into_iter().flatten();
-    let finds_duplicates = lints.into_iter().all(|lint| lint != "none");
+fn check(flags: &RuleCheckFlags) -> Result<u8, CliError> {
+    flags.syntax.warn_of_unknown_features();
+    let (files, unknown) = (&flags.files, flags.syntax.unknown_keys());
+    let finds_duplicates = flags.lint.iter().all(|lint| lint != "none");
     let mut read =
         Vec::from_iter(files.iter().map(|path| (path.display().to_string(), text_of(path))));
     if files.is_empty() {
         read.push(("standard input".to_owned(), standard_input()));
     }
-    let is_fatal = arguments.get_flag("lint-fatal");
+    let is_fatal = flags.lint_fatal;
     let mut has_errors = false;
     let mut has_lints = false;
     for (name, text) in read {

@@ -18,8 +18,9 @@ pub(super) struct Scratch {
 }
 
 impl Scratch {
-    pub(super) fn create(parent: &Path, now_ms: i64) -> Result<Scratch, StorageError> {
-        remove_abandoned(parent);
+    pub(super) fn create(parent: Option<&Path>, now_ms: i64) -> Result<Scratch, StorageError> {
+        let parent = parent.map_or_else(std::env::temp_dir, Path::to_owned);
+        remove_abandoned(&parent);
         let path = parent.join(format!("{PREFIX}{}-{now_ms}", std::process::id()));
         DirBuilder::new().mode(0o700).create(&path).map_err(|error| {
             StorageError::io(format!("create {} (--tmp-dir)", path.display()), error)
@@ -74,8 +75,8 @@ mod tests {
         let names = ["granary-import-1-1.locked", "granary-import-2-2", "other.locked"];
         let folders = names.map(|name| parent.path().join(name).join("block"));
         folders.iter().for_each(|folder| std::fs::create_dir_all(folder).unwrap());
-        let running = Scratch::create(parent.path(), 1).unwrap();
-        let finished = Scratch::create(parent.path(), 2).unwrap().path().to_owned();
+        let running = Scratch::create(Some(parent.path()), 1).unwrap();
+        let finished = Scratch::create(Some(parent.path()), 2).unwrap().path().to_owned();
         assert_eq!(folders.map(|folder| folder.exists()), [false, true, true]);
         assert!(running.path().exists() && !finished.exists());
     }

@@ -2,43 +2,79 @@
 
 use std::sync::Arc;
 
-use clap::ArgMatches;
-use clap::parser::ValueSource;
+use clap::{Subcommand, ValueEnum};
 
+use super::arguments::{NodeFlags, example};
 use super::memory::memory_bytes;
-use super::{CliError, check, chosen, preview, print};
-pub(super) use config::read_file;
-use config::sections::{find, settings};
+use super::setting_flags::SettingFlags;
+use super::translate::TranslateFlags;
+use super::{CliError, check, preview, print};
+use config::sections::find;
 use config::{
-    Config, ConfigError, Effective, Given, Inputs, Layer, LogConfig, LogLevel, Origin, flags_page,
-    thanos,
+    Config, ConfigError, Effective, Inputs, LogConfig, LogLevel, flags_page, read_file, thanos,
 };
 use tenants::limits_file::Limits;
 
 /// Where the system keeps the host name.
 const HOST_NAME_FILES: [&str; 2] = ["/proc/sys/kernel/hostname", "/etc/hostname"];
 
+/// Check and show the configuration of a node
+#[derive(Subcommand)]
+#[command(after_long_help = example("  granary config print"))]
+pub(super) enum ConfigCommand {
+    /// Validate the flags, the environment and the files that they name
+    #[command(long_about = "\
+        Validate the flags, the environment and the files that they name, as a node does\n\
+        at startup. This creates no files, and without --preview opens no connections.")]
+    #[command(mut_arg("node", |node| node.requires("preview")))]
+    #[command(after_long_help = example(
+        "  granary config check --config.file=granary.yml\n  \
+         granary config check --receive.limits-config-file=limits.yml --preview"
+    ))]
+    Check {
+        /// Show which current series the relabel rules would drop or merge, and which rules read
+        /// them
+        #[arg(long)]
+        preview: bool,
+        #[command(flatten)]
+        node: NodeFlags,
+        #[command(flatten)]
+        settings: SettingFlags,
+    },
+    /// Print the effective settings as a configuration file, with secrets hidden
+    #[command(after_long_help = example("  granary config print --config.file=granary.yml"))]
+    Print {
+        #[command(flatten)]
+        settings: SettingFlags,
+        /// Output format
+        #[arg(short, long, value_name = "FORMAT", default_value = "yaml")]
+        output: ConfigOutput,
+    },
+    Translate(TranslateFlags),
+    /// Print the reference for all settings (docs/flags.md)
+    #[command(after_long_help = example("  granary config docs > docs/flags.md"))]
+    Docs {
+        /// Print the equivalent of each Thanos flag instead
+        #[arg(long)]
+        thanos: bool,
+    },
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+pub(super) enum ConfigOutput {
+    Yaml,
+    Json,
+}
+
 /// The configuration that flags, environment and file give.
-pub(super) fn load(arguments: &ArgMatches) -> Result<Config, ConfigError> {
+pub(super) fn load(flags: SettingFlags) -> Result<Config, ConfigError> {
     Config::load(&Inputs {
-        flags: flags(arguments),
+        flags: flags.0,
         environment: std::env::vars_os().collect(),
         host_name: host_name(),
         memory_bytes: memory_bytes(&|path| std::fs::read_to_string(path).ok()),
         read: &read_file,
     })
-}
-
-fn flags(arguments: &ArgMatches) -> Layer {
-    let mut layer = Layer::new();
-    for setting in settings() {
-        if arguments.value_source(setting.name) == Some(ValueSource::CommandLine) {
-            let values = arguments.get_many::<String>(setting.name).into_iter().flatten();
-            let values = values.cloned().collect();
-            layer.insert(setting.name, Given { origin: Origin::Flag, values });
-        }
-    }
-    layer
 }
 
 fn host_name() -> String {
@@ -49,28 +85,28 @@ fn host_name() -> String {
     name.map(|name| name.trim().to_owned()).unwrap_or_else(|| "localhost".to_owned())
 }
 
-/// What `granary config ...` prints.
-pub(super) fn text_of(arguments: &ArgMatches, now_ms: i64) -> Result<String, CliError> {
-    match chosen(arguments) {
-        ("docs", arguments) if arguments.get_flag("thanos") => Ok(thanos::page()),
-        ("docs", _) => Ok(flags_page()),
-        ("translate", arguments) => super::translate::text_of(arguments),
-        ("check", arguments) => {
-            let config = load(arguments)?;
+pub(super) fn text_of(command: ConfigCommand, now_ms: i64) -> Result<String, CliError> {
+    match command {
+        ConfigCommand::Docs { thanos } => Ok(if thanos { thanos::page() } else { flags_page() }),
+        ConfigCommand::Translate(flags) => super::translate::text_of(&flags),
+        ConfigCommand::Check { preview, node, settings } => {
+            let config = load(settings)?;
             let limits = check_files(&config)?;
             let mut lines = vec!["the configuration is valid".to_owned()];
             lines.extend(config.warnings());
             print(&(lines.join("\n") + "\n"))?;
-            match arguments.get_flag("preview") {
-                true => preview::text_of(arguments, &config, &limits, now_ms),
+            match preview {
+                true => preview::text_of(&node, &config, &limits, now_ms),
                 false => Ok(String::new()),
             }
         }
-        (_, arguments) => {
-            let config = load(arguments)?;
-            let json = arguments.get_one::<String>("output").is_some_and(|format| format == "json");
+        ConfigCommand::Print { settings, output } => {
+            let config = load(settings)?;
             // The settings come first: they are of use also on a machine without the node's files.
-            print(&if json { as_json(&config) } else { as_yaml(&config.settings_to_show()) })?;
+            print(&match output {
+                ConfigOutput::Yaml => as_yaml(&config.settings_to_show()),
+                ConfigOutput::Json => as_json(&config),
+            })?;
             check_files(&config).map(|_| String::new())
         }
     }
@@ -133,7 +169,7 @@ mod tests {
         let host_name = "other".to_owned();
         let memory_bytes = 1 << 30;
         let loaded = Config::load(&Inputs {
-            flags: Layer::new(),
+            flags: config::Layer::new(),
             environment,
             host_name,
             memory_bytes,

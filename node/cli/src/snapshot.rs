@@ -3,33 +3,26 @@
 use std::time::Duration;
 
 use blocks::snapshot::{Folder, Report};
-use clap::{ArgMatches, Command};
 use config::TimeBound;
 
 use super::CliError;
 use super::admin::Question;
-use super::arguments::{asks_a_node, example};
+use super::arguments::AdminFlags;
 use super::grid::{Grid, printable};
 use super::restore::section;
 
 /// The node writes and may upload its whole head.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
-pub(super) fn command() -> Command {
-    asks_a_node(Command::new("snapshot"))
-        .about("Back up a running node")
-        .long_about(
-            "Back up a running node. A single node without a bucket hard-links all its data into\n\
-             a new directory in <tsdb.path>/snapshots. A node with a bucket uploads its newest\n\
-             samples instead; in a cluster, run the command for each node.",
-        )
-        .after_long_help(example(
-            "  granary snapshot\n  granary snapshot -o json | jq -r .snapshot.path",
-        ))
-}
+pub(super) const ABOUT: &str = "\
+Back up a running node. A single node without a bucket hard-links all its data into
+a new directory in <tsdb.path>/snapshots. A node with a bucket uploads its newest
+samples instead; in a cluster, run the command for each node.";
+pub(super) const EXAMPLES: &str =
+    "  granary snapshot\n  granary snapshot -o json | jq -r .snapshot.path";
 
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    Question::post(arguments, &["snapshot"])?.waiting(WAIT_MAX).ask(text)
+pub(super) fn text_of(admin: &AdminFlags) -> Result<String, CliError> {
+    Question::post(admin, &["snapshot"])?.waiting(WAIT_MAX).ask(admin.output, text)
 }
 
 fn text(report: &Report) -> String {

@@ -4,17 +4,16 @@ use std::collections::BTreeSet;
 
 use api::responses::status::{ClusterSummary, MemberStatus, NodeStatus};
 use blocks::listings::BucketStatus;
-use clap::ArgMatches;
 use config::TimeBound;
 use read::sources::endpoints::EndpointStatus;
 
 use super::CliError;
 use super::admin::Question;
+use super::arguments::AdminFlags;
 use super::grid::{Grid, printable};
 
-/// What `granary status` prints.
-pub(super) fn show(arguments: &ArgMatches) -> Result<String, CliError> {
-    Question::get(arguments, &["status"])?.ask(table)
+pub(super) fn show(admin: &AdminFlags) -> Result<String, CliError> {
+    Question::get(admin, &["status"])?.ask(admin.output, table)
 }
 
 fn table(status: &NodeStatus) -> String {

@@ -5,50 +5,78 @@ mod deletion;
 use std::collections::BTreeMap;
 
 use api::responses::tenants::{Routed, TenantRow};
-use clap::ArgMatches;
+use clap::Subcommand;
 use proto::TenantName;
 
+use super::CliError;
 use super::admin::Question;
+use super::arguments::{AdminFlags, example};
 use super::grid::{Grid, printable};
-use super::{CliError, chosen};
 
-/// What `granary tenant ...` prints.
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    match chosen(arguments) {
-        ("ls", arguments) if arguments.get_flag("by-node") => {
-            Question::get(arguments, &["tenants"])?.ask(|all: &Vec<TenantRow>| table_by_node(all))
+/// List, route and delete tenants
+#[derive(Subcommand)]
+#[command(after_long_help = example("  granary tenant ls"))]
+pub(super) enum TenantCommand {
+    /// List the tenants with their hashring and their data on each node
+    #[command(after_long_help = example("  granary tenant ls\n  granary tenant ls --by-node"))]
+    Ls {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// Print one row for each node that has tenants, with the series it owns
+        #[arg(long)]
+        by_node: bool,
+    },
+    /// Route a tenant's new samples to a hashring; older ones remain queryable
+    #[command(after_long_help = example("  granary tenant route team-a hashring-0"))]
+    Route {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// Name of the tenant
+        tenant: String,
+        /// Name of the hashring
+        hashring: String,
+    },
+    /// Undo `route`, so that the hashrings file or the default hashring applies
+    #[command(after_long_help = example("  granary tenant unroute team-a"))]
+    Unroute {
+        #[command(flatten)]
+        admin: AdminFlags,
+        /// Name of the tenant
+        tenant: String,
+    },
+    Delete(deletion::DeleteTenantFlags),
+}
+
+pub(super) fn text_of(command: TenantCommand) -> Result<String, CliError> {
+    match command {
+        TenantCommand::Ls { admin, by_node } => {
+            let table =
+                |all: &Vec<TenantRow>| if by_node { table_by_node(all) } else { table(all) };
+            Question::get(&admin, &["tenants"])?.ask(admin.output, table)
         }
-        ("ls", arguments) => Question::get(arguments, &["tenants"])?.ask(table),
-        ("delete", arguments) => deletion::delete(arguments, &tenant_of(arguments)?),
-        ("unroute", arguments) => change_route(arguments, None),
-        (_, arguments) => change_route(arguments, Some(argument(arguments, "HASHRING"))),
+        TenantCommand::Route { admin, tenant, hashring } => {
+            change_route(&admin, &tenant, Some(&hashring))
+        }
+        TenantCommand::Unroute { admin, tenant } => change_route(&admin, &tenant, None),
+        TenantCommand::Delete(flags) => deletion::delete(&flags),
     }
 }
 
-fn change_route(arguments: &ArgMatches, to: Option<&str>) -> Result<String, CliError> {
-    let tenant = tenant_of(arguments)?;
+fn change_route(admin: &AdminFlags, tenant: &str, to: Option<&str>) -> Result<String, CliError> {
     let change = if to.is_some() { "route" } else { "unroute" };
-    let mut question = Question::post(arguments, &["tenants", tenant.as_str(), change])?;
-    if let Some(hashring) = to {
-        question = question.with("hashring", hashring);
-    }
-    question.ask(|routed: &Routed| {
+    let question = Question::post(admin, &["tenants", tenant_of(tenant)?.as_str(), change])?;
+    question.with_all("hashring", to).ask(admin.output, |routed: &Routed| {
         let tenant = printable(&routed.tenant);
         let hashring = printable(&routed.hashring);
         format!("tenant {tenant} now goes to the hashring {hashring}\n")
     })
 }
 
-fn tenant_of(arguments: &ArgMatches) -> Result<TenantName, CliError> {
-    TenantName::new(argument(arguments, "TENANT"))
-        .map_err(|error| CliError::Usage(format!("TENANT: {error}")))
+fn tenant_of(name: &str) -> Result<TenantName, CliError> {
+    TenantName::new(name).map_err(|error| CliError::Usage(format!("TENANT: {error}")))
 }
 
-fn argument<'a>(arguments: &'a ArgMatches, name: &str) -> &'a str {
-    arguments.get_one::<String>(name).map(String::as_str).unwrap_or_default()
-}
-
-fn table(tenants: &Vec<TenantRow>) -> String {
+fn table(tenants: &[TenantRow]) -> String {
     if tenants.is_empty() {
         return "no tenants yet\n".to_owned();
     }
@@ -137,6 +165,6 @@ mod tests {
              -     n2    1         0         5       0\n\
              x     n1    0         1         0       5\n"
         );
-        assert_eq!(table(&Vec::new()), "no tenants yet\n");
+        assert_eq!(table(&[]), "no tenants yet\n");
     }
 }

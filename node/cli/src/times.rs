@@ -1,7 +1,7 @@
 //! The flags of commands that take a time.
 
 use api::query_api::parse_time_ms;
-use clap::{Arg, ArgMatches};
+use clap::Arg;
 use query::syntax::parse_duration_ms;
 
 use super::CliError;
@@ -11,18 +11,22 @@ const YEAR_2000_MS: i64 = 946_684_800_000;
 const YEAR_2100_MS: i64 = 4_102_444_800_000;
 const SPELLINGS: &str = "2026-11-01T09:00:00Z, 2026-11-01 (UTC), 1793491200, now or -5h";
 
-/// A flag for [`time_ms`].
-pub(super) fn argument(name: &'static str, help: &'static str) -> Arg {
-    let flag = Arg::new(name).long(name).value_name("TIME").allow_hyphen_values(true);
-    flag.help(help).long_help(format!("{help}\nSuch as {SPELLINGS}"))
+/// Lets each flag with the value `TIME` begin with a dash, and adds the spellings to its help.
+pub(super) fn explain(flag: Arg) -> Arg {
+    if flag.get_value_names().is_none_or(|names| names != ["TIME"]) {
+        return flag;
+    }
+    let help = format!("{}\nSuch as {SPELLINGS}", flag.get_help().cloned().unwrap_or_default());
+    flag.allow_hyphen_values(true).long_help(help)
 }
 
+/// The time that the flag `name` has, if it was given.
 pub(super) fn time_ms(
-    arguments: &ArgMatches,
     name: &str,
+    text: Option<&str>,
     now_ms: i64,
 ) -> Result<Option<i64>, CliError> {
-    let Some(text) = arguments.get_one::<String>(name) else { return Ok(None) };
+    let Some(text) = text else { return Ok(None) };
     parse(text, now_ms).map(Some).ok_or_else(|| {
         let text = printable(text);
         CliError::Usage(format!("--{name}={text} is no time of this century, such as {SPELLINGS}"))

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::PathBuf;
 
-use clap::{Arg, ArgMatches, Command, value_parser};
+use clap::{Args, value_parser};
 use config::value::switch;
 use config::{FILE_BYTES_MAX, read_file};
 use proto::{MatchOp, Matcher};
@@ -92,28 +92,22 @@ const ADVICE: [(&str, &str); 18] = [
     ("creation_grace_period", "--receive.accept-ahead sets it for all tenants"),
 ];
 
-pub(super) fn command() -> Command {
-    let file = Arg::new("FILE")
-        .required(true)
-        .value_parser(value_parser!(PathBuf))
-        .help("Configuration, Helm values or ConfigMaps with `overrides` or `limits`");
-    let copies = Arg::new("receive.replication-factor")
-        .long("receive.replication-factor")
-        .value_name("COPIES")
-        .value_parser(value_parser!(u64).range(1..100))
-        .default_value("2")
-        .help("Copies of each series in granary, which its series limit counts");
-    Command::new("translate")
-        .about("Print a limits file for the overrides of Mimir or Cortex")
-        .args([file, copies])
-        .after_long_help(example("  granary config translate runtime.yaml > limits.yml"))
+/// Print a limits file for the overrides of Mimir or Cortex
+#[derive(Args)]
+#[command(after_long_help = example("  granary config translate runtime.yaml > limits.yml"))]
+pub(super) struct TranslateFlags {
+    /// Configuration, Helm values or ConfigMaps with `overrides` or `limits`
+    file: PathBuf,
+    /// Copies of each series in granary, which its series limit counts
+    #[arg(long = "receive.replication-factor", default_value_t = 2)]
+    #[arg(value_parser = value_parser!(u64).range(1..100))]
+    copies: u64,
 }
 
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    let path = arguments.get_one::<PathBuf>("FILE").expect("it is required");
-    let copies = *arguments.get_one::<u64>("receive.replication-factor").expect("it has a default");
+pub(super) fn text_of(flags: &TranslateFlags) -> Result<String, CliError> {
+    let path = &flags.file;
     let text = read_file(path).map_err(|error| error.to_string());
-    let translated = text.and_then(|text| translate(&text, copies));
+    let translated = text.and_then(|text| translate(&text, flags.copies));
     let Translation { limits, left_out, warnings, flags } =
         translated.map_err(|why| CliError::Usage(format!("{}: {why}", path.display())))?;
     left_out.iter().for_each(|line| eprintln!("not carried over: {}", printable(line)));

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use api::query_api::usage::preview::Preview;
 use api::query_api::usage::{Row, Totals, UsageReport};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::Args;
 use proto::labels::METRIC_NAME;
 use ruler::backfill_client::date;
 
 use super::admin::{ApiResponse, Question};
-use super::arguments::{example, node_arguments, output};
+use super::arguments::{NodeFlags, RowOutput, example};
 use super::grid::{Grid, printable};
+use super::partial::PartialFlag;
 use super::times::{self, seconds, time_ms};
 use super::{CliError, notation, partial, print};
 
@@ -19,88 +20,97 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3_600);
 const CSV_HEADINGS: &str = "tenant,value,active_series,memory_bytes,block_series,bytes,\
     uncompacted_bytes,downsampled_bytes,last_query,rules\n";
 
-pub(super) fn command() -> Command {
-    let arguments = [
-        Arg::new("SELECTOR").help("Only the series that match [default: all]"),
-        flag("tenant", "NAME", "Tenant [default: all]"),
-        flag("by", "WHAT", "tenant, metric or a label's name [default: metric]"),
-        flag("unused", "AGE", "Only metrics that nothing has read, or not for this long")
-            .num_args(0..=1)
-            .require_equals(true),
-        flag("sort", "ORDER", "Order of rows").value_parser(["bytes", "series", "read", "name"]),
-        flag("limit", "ROWS", "Most rows [default: 20 in a table, otherwise 100000]"),
-        times::argument("start", "Only samples from this time"),
-        times::argument("end", "Only samples before this time"),
-        flag("keep", "PERIOD", "Preview a retention for the selector").requires("SELECTOR"),
-        Arg::new("drop")
-            .long("drop")
-            .action(ArgAction::SetTrue)
-            .requires("SELECTOR")
-            .conflicts_with("keep")
-            .help("Preview a rule that drops these series"),
-        partial::argument(),
-    ];
-    Command::new("usage")
-        .about("Show what series cost, who reads them, and what a rule would save")
-        .args(arguments)
-        .args(node_arguments())
-        .arg(output(&["table", "json", "csv"]))
-        .after_long_help(example(
-            "  granary usage --unused=30d\n  \
-             granary usage --tenant=team-a --keep=7d '{__name__=~\"debug_.*\"}'",
-        ))
+/// Show what series cost, who reads them, and what a rule would save
+#[derive(Args)]
+#[command(mut_args = times::explain, after_long_help = example(
+    "  granary usage --unused=30d\n  \
+     granary usage --tenant=team-a --keep=7d '{__name__=~\"debug_.*\"}'"
+))]
+pub(super) struct UsageFlags {
+    /// Only the series that match [default: all]
+    selector: Option<String>,
+    /// Tenant [default: all]
+    #[arg(long, value_name = "NAME")]
+    tenant: Option<String>,
+    /// tenant, metric or a label's name [default: metric]
+    #[arg(long, value_name = "WHAT")]
+    by: Option<String>,
+    /// Only metrics that nothing has read, or not for this long
+    #[arg(long, value_name = "AGE", require_equals = true)]
+    unused: Option<Option<String>>,
+    /// Order of rows
+    #[arg(long, value_name = "ORDER", value_parser = ["bytes", "series", "read", "name"])]
+    sort: Option<String>,
+    /// Most rows [default: 20 in a table, otherwise 100000]
+    #[arg(long, value_name = "ROWS")]
+    limit: Option<String>,
+    /// Only samples from this time
+    #[arg(long, value_name = "TIME")]
+    start: Option<String>,
+    /// Only samples before this time
+    #[arg(long, value_name = "TIME")]
+    end: Option<String>,
+    /// Preview a retention for the selector
+    #[arg(long, value_name = "PERIOD", requires = "selector")]
+    keep: Option<String>,
+    /// Preview a rule that drops these series
+    #[arg(long, requires = "selector", conflicts_with = "keep")]
+    drop: bool,
+    #[command(flatten)]
+    partial: PartialFlag,
+    #[command(flatten)]
+    node: NodeFlags,
+    /// Output format
+    #[arg(short, long, value_name = "FORMAT", default_value = "table")]
+    output: RowOutput,
 }
 
-fn flag(name: &'static str, value: &'static str, help: &'static str) -> Arg {
-    Arg::new(name).long(name).value_name(value).help(help)
-}
-
-pub(super) fn run(arguments: &ArgMatches, now_ms: i64) -> Result<(), CliError> {
-    let format = arguments.get_one::<String>("output").map_or("table", String::as_str);
-    if format == "csv" && (arguments.get_flag("drop") || arguments.contains_id("keep")) {
+pub(super) fn run(flags: &UsageFlags, now_ms: i64) -> Result<(), CliError> {
+    if flags.output == RowOutput::Csv && (flags.drop || flags.keep.is_some()) {
         return Err(CliError::Usage("a preview is a table or JSON, not CSV".to_owned()));
     }
-    let mut question = Question::below_api(arguments, &["status", "usage"])?;
-    let same = ["tenant", "by", "sort", "limit", "keep"].map(|name| (name, name));
-    for (id, name) in same.into_iter().chain([("SELECTOR", "match[]"), ("unused", "unused_for")]) {
-        match arguments.get_one::<String>(id) {
-            Some(text) if text.is_empty() => return Err(CliError::Usage(format!("{id} is empty"))),
-            Some(text) => question = question.with(name, text),
-            None => {}
+    let mut question = Question::below_api(&flags.node, &["status", "usage"])?;
+    let limit = if flags.output == RowOutput::Table { "20" } else { "0" };
+    for (flag, name, text) in [
+        ("tenant", "tenant", flags.tenant.as_deref()),
+        ("by", "by", flags.by.as_deref()),
+        ("sort", "sort", flags.sort.as_deref()),
+        ("limit", "limit", flags.limit.as_deref().or(Some(limit))),
+        ("keep", "keep", flags.keep.as_deref()),
+        ("SELECTOR", "match[]", flags.selector.as_deref()),
+        ("unused", "unused_for", flags.unused.as_ref().and_then(Option::as_deref)),
+    ] {
+        if text == Some("") {
+            return Err(CliError::Usage(format!("{flag} is empty")));
         }
+        question = question.with_all(name, text);
     }
-    for name in ["start", "end"] {
-        if let Some(time_ms) = time_ms(arguments, name, now_ms)? {
-            question = question.with(name, &seconds(time_ms));
-        }
-    }
-    if !arguments.contains_id("limit") {
-        question = question.with("limit", if format == "table" { "20" } else { "0" });
-    }
-    let question = partial::apply(arguments, question)
-        .with("unused", &arguments.contains_id("unused").to_string())
-        .with("drop", &arguments.get_flag("drop").to_string());
+    let question = (flags.partial.apply(question))
+        .with_all("start", time_ms("start", flags.start.as_deref(), now_ms)?.map(seconds))
+        .with_all("end", time_ms("end", flags.end.as_deref(), now_ms)?.map(seconds))
+        .with("unused", &flags.unused.is_some().to_string())
+        .with("drop", &flags.drop.to_string());
     let (body, response): (_, ApiResponse<UsageReport>) =
         question.waiting(RESPONSE_TIMEOUT).text_and_answer().map_err(partial::naming_flag)?;
     let report = &response.data;
-    print(&match format {
-        "json" => body,
-        "csv" => csv(report),
-        _ => table(report) + &summary(report),
+    print(&match flags.output {
+        RowOutput::Json => body,
+        RowOutput::Csv => csv(report),
+        RowOutput::Table => table(report) + &summary(report),
     })?;
     if report.rows.len() < report.rows_matched {
         eprintln!("note: {} of {} rows; see --limit", report.rows.len(), report.rows_matched);
     }
-    if let Some(since) = unused_since(report).filter(|_| arguments.contains_id("unused")) {
+    if let Some(since) = unused_since(report).filter(|_| flags.unused.is_some()) {
         eprintln!("note: these metrics are unused since {since}");
     }
-    if arguments.contains_id("start") {
+    if flags.start.is_some() {
         eprintln!(
             "note: the bytes are those that are still stored of these times. For the samples and \
              series of a past month, load the recording rules in deploy/alerts/usage.yaml"
         );
     }
-    if arguments.contains_id("end") {
+    if flags.end.is_some() {
         eprintln!("note: --end applies to blocks; active series and memory are those of today");
     }
     response.warnings.iter().for_each(|text| eprintln!("warning: {}", printable(text)));

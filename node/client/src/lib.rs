@@ -8,6 +8,9 @@ pub mod oauth2;
 pub mod peers;
 pub mod query;
 pub mod remote_write;
+mod retry_after;
+
+pub use retry_after::retry_after;
 pub use storage::tls;
 
 #[cfg(test)]

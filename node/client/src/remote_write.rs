@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use proto::TenantName;
-use reqwest::header::{HeaderName, HeaderValue, RETRY_AFTER};
+use reqwest::header::{HeaderName, HeaderValue};
 use tokio::time::Instant;
 
 use super::login::Http;
@@ -171,7 +171,7 @@ async fn judge(response: reqwest::Response) -> Attempt {
         drain(response).await;
         return Attempt::Acked(code);
     }
-    let wait = retry_after(&response);
+    let wait = crate::retry_after(response.headers());
     let body = read_error_text(response).await;
     if code == 429 || status.is_server_error() {
         let reason = format!("status {code}: {body}");
@@ -189,10 +189,4 @@ async fn drain(mut response: reqwest::Response) {
             return;
         }
     }
-}
-
-/// Retry-After in seconds (the form with a date is not used by any receiver known).
-fn retry_after(response: &reqwest::Response) -> Option<Duration> {
-    let seconds = response.headers().get(RETRY_AFTER)?.to_str().ok()?.trim().parse().ok()?;
-    Some(Duration::from_secs(seconds))
 }

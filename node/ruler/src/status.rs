@@ -32,14 +32,14 @@ pub struct GroupStatus {
     interval: serde_json::Number,
     limit: usize,
     evaluation_time: f64,
-    last_evaluation: String,
+    pub last_evaluation: String,
     pub tenant: String,
     /// Empty if no node has reported the group.
     pub evaluator: String,
-    data_lag: f64,
-    late_labels: Texts,
-    waits_for: String,
-    lacks_alertmanager: bool,
+    pub data_lag: f64,
+    pub late_labels: Texts,
+    pub waits_for: String,
+    pub lacks_alertmanager: bool,
     /// Whether it has alerting rules whose alerts the evaluator has yet to restore.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     restoring: bool,
@@ -52,11 +52,11 @@ pub struct GroupStatus {
 #[serde(rename_all = "camelCase")]
 pub struct RuleStatus {
     pub name: String,
-    query: String,
+    pub query: String,
     pub labels: Texts,
     health: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    last_error: String,
+    pub last_error: String,
     evaluation_time: f64,
     last_evaluation: String,
     #[serde(flatten)]

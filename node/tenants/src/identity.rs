@@ -10,7 +10,6 @@ use config::yaml::or_default;
 use proto::scope::TenantScope;
 use proto::{Matcher, Regexes, TenantName};
 use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::{Value, json};
 
 use super::label_policy::{Allowed, LabelPolicy, SELECTORS_MAX, matchers_of};
 use super::users::{Caller, Permission, Tenants};
@@ -23,7 +22,7 @@ pub(super) const TENANTS_MAX: usize = 400;
 /// The values of a token's claims, by their path.
 pub type Claims = BTreeMap<String, Vec<String>>;
 
-/// A permission as the file names it. [`Permission`] is public, and cannot get a variant.
+/// A permission as the file names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Right {
@@ -106,16 +105,13 @@ impl Grant {
         all.map(|matchers| Allowed { tenants: self.tenants.clone(), matchers })
     }
 
-    pub(super) fn to_json(&self) -> Value {
+    fn row(&self) -> GrantRow {
         let tenants = match &self.tenants {
-            TenantScope::All => vec![ALL],
-            TenantScope::Only(own) => own.iter().map(TenantName::as_str).collect(),
+            TenantScope::All => vec![ALL.to_owned()],
+            TenantScope::Only(own) => own.iter().map(TenantName::to_string).collect(),
         };
-        let selectors = Vec::from_iter(self.selectors.iter().map(|(text, _)| text));
-        json!({
-            "rule": self.rule, "tenants": tenants, "permissions": self.rights,
-            "selectors": selectors,
-        })
+        let selectors = self.selectors.iter().map(|(text, _)| text.clone()).collect();
+        GrantRow { rule: self.rule.clone(), tenants, permissions: self.rights.clone(), selectors }
     }
 
     /// The grant in one line, for the audit log.
@@ -240,13 +236,33 @@ impl Identity {
         self.grants.iter().any(|grant| grant.refuses_partial)
     }
 
-    /// The response of `whoami`.
-    pub fn to_json(&self) -> Value {
-        json!({
-            "user": self.name, "credential": self.credential, "expires_ms": self.expires_ms,
-            "claims": self.claims, "grants": Vec::from_iter(self.grants.iter().map(Grant::to_json)),
-        })
+    pub fn whoami(&self) -> Whoami {
+        Whoami {
+            user: self.name.clone(),
+            credential: self.credential.to_owned(),
+            expires_ms: self.expires_ms,
+            claims: self.claims.clone(),
+            grants: self.grants.iter().map(Grant::row).collect(),
+        }
     }
+}
+
+/// The response of `/api/v1/granary/whoami`.
+#[derive(Serialize, Deserialize)]
+pub struct Whoami {
+    pub user: String,
+    pub credential: String,
+    pub expires_ms: Option<i64>,
+    pub claims: Claims,
+    pub grants: Vec<GrantRow>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct GrantRow {
+    pub rule: String,
+    pub tenants: Vec<String>,
+    pub permissions: BTreeSet<Right>,
+    pub selectors: Vec<String>,
 }
 
 impl From<TenantScope> for Tenants {

@@ -6,7 +6,6 @@ use actix_web::http::StatusCode;
 use actix_web::{HttpRequest, HttpResponse, web};
 use query::syntax::{duration_text, parse_duration_ms};
 use read::TenantScope;
-use serde_json::json;
 use telemetry::tracking::top::{AGE_MAX, ORDERS, ranking, summed};
 use telemetry::tracking::{ACTIVE_MAX, ActiveQuery, Filter, Question, RULE, Report};
 use tenants::blocked_queries::panel_id;
@@ -14,6 +13,7 @@ use tenants::users::Tenants;
 
 use super::{Asked, Failure, OverviewEdge, bad_request, caller_of};
 use crate::peer::reports::Gathered;
+use crate::responses::queries::{ActiveQueries, TopQueries};
 
 /// The defaults of VictoriaMetrics.
 const TOP: usize = 20;
@@ -63,12 +63,11 @@ pub(super) async fn active(
     let asked = asked(&edge, &request)?;
     let slot = edge.slot(&asked).await;
     let (reports, missing) = gather(&edge, &asked, Question::Active(filter_of(&asked))).await;
-    let respond = move |edge: &OverviewEdge| {
-        let mut response = json!(edge.coverage(&asked, missing));
-        response["status"] = "ok".into();
-        response["total"] = reports.iter().map(|report| report.active_total).sum::<usize>().into();
-        response["data"] = json!(queries_of(&asked, reports));
-        response
+    let respond = move |edge: &OverviewEdge| ActiveQueries {
+        coverage: edge.coverage(&asked, missing),
+        status: "ok".to_owned(),
+        total: reports.iter().map(|report| report.active_total).sum(),
+        data: queries_of(&asked, reports),
     };
     edge.into_inner().respond(slot, respond).await
 }
@@ -92,14 +91,16 @@ pub(super) async fn top(
     let respond = move |edge: &OverviewEdge| {
         let rows = reports.into_iter().flat_map(|report| report.top);
         let rows = summed(rows.filter(|row| row.of.is_within(&asked.scope)));
-        let mut response = json!(edge.coverage(&asked, missing));
-        response["topN"] = count.to_string().into();
-        response["maxLifetime"] = duration_text(age.as_millis() as i64).into();
-        for (name, measure) in ORDERS {
+        let lists = ORDERS.map(|(name, measure)| {
             let best = ranking(&rows, measure).into_iter().take(count);
-            response[name] = best.map(|at| json!(rows[at])).collect();
+            (name.to_owned(), best.map(|at| rows[at].clone()).collect())
+        });
+        TopQueries {
+            coverage: edge.coverage(&asked, missing),
+            top_n: count.to_string(),
+            max_lifetime: duration_text(age.as_millis() as i64),
+            lists: lists.into(),
         }
-        response
     };
     edge.into_inner().respond(slot, respond).await
 }

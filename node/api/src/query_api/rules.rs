@@ -18,6 +18,7 @@ use super::QueryApi;
 use super::params::{Params, invalid, parse_selectors};
 use super::reply::{ApiError, found, json_body, respond, written};
 use crate::peer::reports::{Gathered, Reporter};
+use crate::responses::rules::RuleGroups;
 
 const NO_EVALUATOR: &str =
     "no node evaluates rules now: one needs to be ready, and to have the role rule";
@@ -34,14 +35,6 @@ pub struct RulesApi {
 }
 
 type Api = Option<web::Data<RulesApi>>;
-
-#[derive(Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Page {
-    groups: Vec<GroupStatus>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    group_next_token: Option<String>,
-}
 
 /// `rules`
 pub(super) async fn groups(
@@ -150,7 +143,7 @@ impl QueryApi {
     }
 }
 
-fn page(mut groups: Vec<GroupStatus>, params: &Params) -> Result<Page, ApiError> {
+fn page(mut groups: Vec<GroupStatus>, params: &Params) -> Result<RuleGroups, ApiError> {
     let filter = Filter::of(params)?;
     let limit = params.number("group_limit")?.map(|limit| usize::try_from(limit).unwrap_or(0));
     if limit == Some(0) {
@@ -164,7 +157,7 @@ fn page(mut groups: Vec<GroupStatus>, params: &Params) -> Result<Page, ApiError>
     }
     groups.retain_mut(|group| filter.apply(group));
     let rest = groups.split_off(limit.unwrap_or(usize::MAX).min(groups.len()));
-    Ok(Page { groups, group_next_token: rest.first().map(token_of) })
+    Ok(RuleGroups { groups, group_next_token: rest.first().map(token_of) })
 }
 
 fn token_of(group: &GroupStatus) -> String {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Command, FromArgMatches, ValueEnum};
+use clap::{Parser, ValueEnum};
 use client::remote_write::TENANT_HEADER;
 
 /// Most series of one tenant; a template takes some 300 bytes of memory for each.
@@ -31,8 +31,9 @@ pub enum Protocol {
     Otlp,
 }
 
-/// What load to make.
-#[derive(Args, Clone, Debug)]
+/// Generate load on a remote write endpoint and report its cost
+#[derive(Clone, Debug, Parser)]
+#[command(after_help = AFTER_HELP)]
 pub struct WriteOptions {
     /// Remote-write endpoint; several are used in turn.
     #[arg(
@@ -102,35 +103,11 @@ pub struct WriteOptions {
     pub output: Output,
 }
 
-/// What the arguments ask for.
-#[derive(Debug)]
-pub enum Parsed {
-    /// To run.
-    Run(Box<WriteOptions>),
-    /// Help, or what is wrong with a flag.
-    Say(clap::Error),
-}
-
 const AFTER_HELP: &str = "\
 Examples:
   granary bench write --series=100000 --duration=30s --server-pid=$(pidof granary)
   granary bench write --url=http://127.0.0.1:9090/api/v1/write -o json
   granary bench write --real-time --verify=http://127.0.0.1:10902 --duration=10m";
-
-/// Reads the arguments that follow `granary bench write`.
-pub fn parse(args: impl IntoIterator<Item = String>) -> Parsed {
-    let command = Command::new("granary bench write").no_binary_name(true);
-    // Set the texts last, as `augment_args` takes the doc comment of the options for the help.
-    let options = WriteOptions::augment_args(command)
-        .about("Write generated series to remote-write endpoints and measure")
-        .after_help(AFTER_HELP)
-        .try_get_matches_from(args)
-        .and_then(|matches| WriteOptions::from_arg_matches(&matches));
-    match options {
-        Ok(options) => Parsed::Run(Box::new(options)),
-        Err(error) => Parsed::Say(error),
-    }
-}
 
 fn percent(text: &str) -> Result<f64, String> {
     let value: f64 = text.parse().map_err(|_| format!("{text:?} is no number"))?;
@@ -154,10 +131,7 @@ mod tests {
     use super::*;
 
     fn parsed(args: &[&str]) -> Result<WriteOptions, i32> {
-        match parse(args.iter().map(|a| (*a).to_owned())) {
-            Parsed::Run(options) => Ok(*options),
-            Parsed::Say(error) => Err(error.exit_code()),
-        }
+        WriteOptions::try_parse_from([&["write"], args].concat()).map_err(|error| error.exit_code())
     }
 
     #[test]

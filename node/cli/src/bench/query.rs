@@ -24,27 +24,18 @@ use super::BenchError;
 use super::usage::Snapshot;
 use data::Data;
 use measure::Api;
-use options::{Parsed, QueryOptions, parse};
+pub(super) use options::QueryOptions;
 use report::{Measured, Report};
 use set::queries;
 
 /// Time limit for one answer.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// Runs the command with the arguments that follow `granary bench query`. `wall_clock_ms` gives
-/// milliseconds since the Unix epoch. Exit status: 0 when every query was answered, 1 when one was
-/// not or the data is not there, 2 for a wrong flag.
-pub fn main(args: impl IntoIterator<Item = String>, wall_clock_ms: fn() -> i64) -> ExitCode {
-    let options = match parse(args) {
-        Parsed::Run(options) => options,
-        Parsed::Say(message) => {
-            let _ = message.print();
-            return ExitCode::from(u8::try_from(message.exit_code()).unwrap_or(2));
-        }
-    };
+/// Exits with 1 if a query fails or the data is not there.
+pub(super) fn main(options: &QueryOptions, wall_clock_ms: fn() -> i64) -> ExitCode {
     let said = match options.compare.as_slice() {
         [] => {
-            run(&options, wall_clock_ms).map(|report| (report.render(options.output), report.ok()))
+            run(options, wall_clock_ms).map(|report| (report.render(options.output), report.ok()))
         }
         files => compare::table(files).map(|table| (table, true)),
     };

@@ -19,10 +19,7 @@ fn fixed_now() -> i64 {
 }
 
 fn options(args: &[&str]) -> WriteOptions {
-    match parse(args.iter().map(|a| (*a).to_owned())) {
-        Parsed::Run(options) => *options,
-        Parsed::Say(error) => panic!("{error}"),
-    }
+    clap::Parser::parse_from([&["write"], args].concat())
 }
 
 /// Series and value of a whole round over all templates, in order.

@@ -2,7 +2,7 @@
 
 use std::cell::Cell;
 
-use clap::{Arg, ArgMatches, Command};
+use clap::Args;
 use config::value::size;
 use config::{PART_BYTES_MAX, PART_BYTES_MIN};
 use storage::bucket::check::{Check, Outcome};
@@ -10,37 +10,33 @@ use storage::objstore::Provider;
 use tokio::signal::ctrl_c;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{bucket_config, config_argument, warn};
+use super::{BucketFlag, warn};
 use crate::arguments::example;
 use crate::grid::printable;
 use crate::{CliError, print, runtime};
 
-const PART_SIZE: &str = "objstore.part-size";
-
-pub(crate) fn command() -> Command {
-    let part_size = Arg::new(PART_SIZE)
-        .long(PART_SIZE)
-        .value_name("SIZE")
-        .env("GRANARY_OBJSTORE_PART_SIZE")
-        .default_value("16MiB")
-        .help("Part size that the nodes use for uploads");
-    Command::new("check")
-        .about("Try everything that nodes need of a bucket, and name what is missing; needs no node")
-        .long_about(
-            "Try everything that nodes need of a bucket, and name what is missing; needs no node.\n\n\
-             It writes about a thousand small objects and two large ones into a new folder, and\n\
-             deletes them again. A cluster may use the bucket meanwhile.",
-        )
-        .args([config_argument(), part_size])
-        .after_long_help(example("  granary bucket check --objstore.config-file=bucket.yml"))
+/// Try everything that nodes need of a bucket, and name what is missing; needs no node
+#[derive(Args)]
+#[command(long_about = "\
+    Try everything that nodes need of a bucket, and name what is missing; needs no node.\n\n\
+    It writes about a thousand small objects and two large ones into a new folder, and\n\
+    deletes them again. A cluster may use the bucket meanwhile.")]
+#[command(after_long_help = example("  granary bucket check --objstore.config-file=bucket.yml"))]
+pub(crate) struct BucketCheckFlags {
+    #[command(flatten)]
+    bucket: BucketFlag,
+    /// Part size that the nodes use for uploads
+    #[arg(long = "objstore.part-size", env = "GRANARY_OBJSTORE_PART_SIZE")]
+    #[arg(value_name = "SIZE", default_value = "16MiB")]
+    part_size: String,
 }
 
-pub(super) fn text_of(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<String, CliError> {
-    let part_bytes = arguments.get_one::<String>(PART_SIZE).and_then(|text| size(text).ok());
+pub(super) fn text_of(flags: &BucketCheckFlags, now_ms: fn() -> i64) -> Result<String, CliError> {
+    let part_bytes = size(&flags.part_size).ok();
     let part_bytes = part_bytes.filter(|bytes| (PART_BYTES_MIN..=PART_BYTES_MAX).contains(bytes));
-    let part_bytes = part_bytes
-        .ok_or_else(|| CliError::Usage(format!("--{PART_SIZE} must be from 5MiB to 128MiB")))?;
-    let (config, origin) = bucket_config(arguments)?;
+    let why = "--objstore.part-size must be from 5MiB to 128MiB";
+    let part_bytes = part_bytes.ok_or_else(|| CliError::Usage(why.to_owned()))?;
+    let (config, origin) = flags.bucket.config()?;
     config.warnings().iter().for_each(|text| eprintln!("warning: {}", printable(text)));
     let missing = match &config.provider {
         Provider::Filesystem { directory } => Vec::from_iter(

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, stderr, stdin};
 
 use api::responses::bucket::{ClaimPreview, Claimed};
-use clap::{Arg, ArgAction, ArgMatches, Command};
+use clap::Args;
 use config::TimeBound;
 
 use crate::CliError;
 use crate::admin::Question;
-use crate::arguments::{asks_a_node, example};
+use crate::arguments::{AdminFlags, example};
 use crate::cluster::is_confirmed;
 use crate::grid::printable;
 use crate::restore::{TO_BE_DELETED, section};
@@ -24,33 +24,34 @@ const UNKNOWN: &str = "This node cannot tell which blocks the bucket lacks: it h
 const GIVEN_UP: &str = "Nodes upload the blocks that they still have. The claim gives up the rest, \
     and queries stop failing.\n";
 
-pub(crate) fn command() -> Command {
-    let flags = [("dry-run", "Only show what would be given up"), ("yes", "Skip confirmation")];
-    let flags =
-        flags.map(|(name, help)| Arg::new(name).long(name).action(ArgAction::SetTrue).help(help));
-    asks_a_node(Command::new("claim"))
-        .about("Take over the bucket of a cluster whose nodes are all gone")
-        .long_about(
-            "Take over the bucket of a cluster whose nodes are all gone. If one of them is\n\
-             still running, it stops uploading and keeps its blocks on disk.\n\n\
-             Without a cluster, accept the loss of the blocks that the bucket lacks. The command\n\
-             lists them first, and asks for confirmation on a terminal.",
-        )
-        .arg(Arg::new("CLUSTER").help("ID of that cluster, from the log or `/-/ready`"))
-        .args(flags)
-        .after_long_help(example("  granary bucket claim 0123456789abcdef0123456789abcdef"))
+/// Take over the bucket of a cluster whose nodes are all gone
+#[derive(Args)]
+#[command(long_about = "\
+    Take over the bucket of a cluster whose nodes are all gone. If one of them is\n\
+    still running, it stops uploading and keeps its blocks on disk.\n\n\
+    Without a cluster, accept the loss of the blocks that the bucket lacks. The command\n\
+    lists them first, and asks for confirmation on a terminal.")]
+#[command(after_long_help = example("  granary bucket claim 0123456789abcdef0123456789abcdef"))]
+pub(crate) struct ClaimFlags {
+    #[command(flatten)]
+    admin: AdminFlags,
+    /// ID of that cluster, from the log or `/-/ready`
+    cluster: Option<String>,
+    /// Only show what would be given up
+    #[arg(long)]
+    dry_run: bool,
+    /// Skip confirmation
+    #[arg(long)]
+    yes: bool,
 }
 
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    let from = arguments.get_one::<String>("CLUSTER");
-    let mut preview = Question::get(arguments, &PATH)?;
-    let mut question = Question::post(arguments, &PATH)?;
-    if let Some(cluster) = from {
-        preview = preview.with("from", cluster);
-        question = question.with("from", cluster);
-    }
-    if arguments.get_flag("dry-run") {
-        return preview.ask(|it: &ClaimPreview| preview_text(it) + "Nothing was changed.\n");
+pub(super) fn text_of(flags: &ClaimFlags) -> Result<String, CliError> {
+    let admin = &flags.admin;
+    let preview = Question::get(admin, &PATH)?.with_all("from", &flags.cluster);
+    let question = Question::post(admin, &PATH)?.with_all("from", &flags.cluster);
+    if flags.dry_run {
+        return preview
+            .ask(admin.output, |it: &ClaimPreview| preview_text(it) + "Nothing was changed.\n");
     }
     let warning = match preview.answer_of::<ClaimPreview>() {
         Ok(preview) if is_harmless(&preview) => None,
@@ -60,12 +61,12 @@ pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
     };
     if let Some(warning) = warning {
         eprint!("{warning}");
-        let asks = stdin().is_terminal() && stderr().is_terminal() && !arguments.get_flag("yes");
+        let asks = stdin().is_terminal() && stderr().is_terminal() && !flags.yes;
         if asks && !is_confirmed()? {
             return Err(CliError::Failed("nothing was changed".to_owned()));
         }
     }
-    question.ask(|claimed: &Claimed| {
+    question.ask(admin.output, |claimed: &Claimed| {
         "the bucket is this cluster's now\nto bring back the rules and routes of a lost \
              cluster too, run `granary cluster restore`\n"
             .to_owned()

@@ -3,29 +3,46 @@
 use std::io::IsTerminal;
 
 use api::responses::bucket::{JobPlan, OwnPreview};
-use clap::ArgMatches;
+use clap::Args;
 use query::functions::rfc3339;
 use storage::survey::Amount;
 
 use crate::CliError;
 use crate::admin::Question;
+use crate::arguments::{AdminFlags, example};
 use crate::cluster::is_confirmed;
 use crate::grid::{Grid, printable};
 
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    let plan = Question::get(arguments, &["bucket", "plan"])?;
-    if arguments.get_flag("dry-run") {
-        return plan.ask(|plan: &JobPlan| preview_text(plan) + "Nothing was changed.\n");
+/// Let the nodes compact, downsample and expire blocks from other programs
+#[derive(Args)]
+#[command(after_long_help = example("  granary bucket own --dry-run"))]
+pub(crate) struct OwnFlags {
+    #[command(flatten)]
+    admin: AdminFlags,
+    /// Only show which blocks would be handed over, and which of them would be deleted
+    #[arg(long)]
+    dry_run: bool,
+    /// Skip confirmation
+    #[arg(long)]
+    yes: bool,
+}
+
+pub(super) fn text_of(flags: &OwnFlags) -> Result<String, CliError> {
+    let admin = &flags.admin;
+    let plan = Question::get(admin, &["bucket", "plan"])?;
+    if flags.dry_run {
+        return plan
+            .ask(admin.output, |plan: &JobPlan| preview_text(plan) + "Nothing was changed.\n");
     }
     let plan: JobPlan = plan.answer_of()?;
     // The request below fails with the reason.
     if plan.own.refusal.is_none() {
         eprint!("{}", preview_text(&plan));
-        if std::io::stdin().is_terminal() && !arguments.get_flag("yes") && !is_confirmed()? {
+        if std::io::stdin().is_terminal() && !flags.yes && !is_confirmed()? {
             return Err(CliError::Failed("nothing was changed".to_owned()));
         }
     }
-    Question::post(arguments, &["bucket", "own"])?.ask(|_: &serde_json::Value| {
+    Question::post(admin, &["bucket", "own"])?.ask(admin.output, |_: &serde_json::Value| {
         "the nodes now merge, downsample and expire the blocks of others, too: see \
          `granary bucket compact`\n"
             .to_owned()

@@ -1,32 +1,34 @@
 //! `granary bucket trash`.
 
 use api::responses::bucket::TrashList;
-use clap::{Arg, ArgMatches, Command};
+use clap::Args;
 use query::functions::rfc3339;
 use storage::bucket::{Trash, TrashReason};
 
 use crate::CliError;
 use crate::admin::Question;
-use crate::arguments::{asks_a_node, example};
+use crate::arguments::{AdminFlags, example};
 use crate::grid::{Grid, printable};
 
-pub(crate) fn command() -> Command {
-    let keep = Arg::new("keep")
-        .long("keep")
-        .value_name("TENANT")
-        .help("Keep the blocks of this deleted tenant, and let queries read them again");
-    asks_a_node(Command::new("trash"))
-        .about("List hidden blocks that are deleted after --delete-delay")
-        .arg(keep)
-        .after_long_help(example("  granary bucket trash\n  granary bucket trash --keep=team-a"))
+/// List hidden blocks that are deleted after --delete-delay
+#[derive(Args)]
+#[command(after_long_help = example(
+    "  granary bucket trash\n  granary bucket trash --keep=team-a"
+))]
+pub(crate) struct TrashFlags {
+    #[command(flatten)]
+    admin: AdminFlags,
+    /// Keep the blocks of this deleted tenant, and let queries read them again
+    #[arg(long, value_name = "TENANT")]
+    keep: Option<String>,
 }
 
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    let Some(tenant) = arguments.get_one::<String>("keep") else {
-        return Question::get(arguments, &["bucket", "trash"])?.ask(table);
+pub(super) fn text_of(TrashFlags { admin, keep }: &TrashFlags) -> Result<String, CliError> {
+    let Some(tenant) = keep else {
+        return Question::get(admin, &["bucket", "trash"])?.ask(admin.output, table);
     };
-    let question = Question::post(arguments, &["bucket", "trash", "keep"])?.with("tenant", tenant);
-    question.ask(|_: &serde_json::Value| {
+    let question = Question::post(admin, &["bucket", "trash", "keep"])?.with("tenant", tenant);
+    question.ask(admin.output, |_: &serde_json::Value| {
         format!("the blocks of {} stay, and queries read them in a moment\n", printable(tenant))
     })
 }

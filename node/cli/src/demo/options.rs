@@ -42,15 +42,6 @@ pub struct DemoOptions {
     pub node_flags: Vec<String>,
 }
 
-/// What the arguments ask for.
-#[derive(Debug)]
-pub enum Parsed {
-    /// To run.
-    Run(Box<DemoOptions>),
-    /// Help, or what is wrong with a flag.
-    Say(clap::Error),
-}
-
 const AFTER_HELP: &str = "\
 Any other flag goes to every node (see `granary node --help`).
 
@@ -67,15 +58,10 @@ fn command() -> Command {
 }
 
 /// Parses the demo's own flags and keeps the others for the nodes.
-pub fn parse(args: impl IntoIterator<Item = String>) -> Parsed {
+pub fn parse(args: impl IntoIterator<Item = String>) -> Result<DemoOptions, clap::Error> {
     let (own, node_flags) = split(args);
-    let options = command()
-        .try_get_matches_from(own)
-        .and_then(|matches| DemoOptions::from_arg_matches(&matches));
-    match options {
-        Ok(options) => Parsed::Run(Box::new(DemoOptions { node_flags, ..options })),
-        Err(error) => Parsed::Say(error),
-    }
+    let options = DemoOptions::from_arg_matches(&command().try_get_matches_from(own)?)?;
+    Ok(DemoOptions { node_flags, ..options })
 }
 
 /// Splits the arguments into those of the demo and those of the nodes, each in order.
@@ -110,10 +96,7 @@ mod tests {
     use super::*;
 
     fn parsed(args: &[&str]) -> DemoOptions {
-        match parse(args.iter().map(|a| (*a).to_owned())) {
-            Parsed::Run(options) => *options,
-            Parsed::Say(error) => panic!("{error}"),
-        }
+        parse(args.iter().map(|a| (*a).to_owned())).unwrap()
     }
 
     #[test]
@@ -143,10 +126,7 @@ mod tests {
     #[test]
     fn help_and_mistakes_are_said() {
         for (args, status) in [(["--help"], 0), (["--targets=0"], 2), (["--http-address=x"], 2)] {
-            match parse(args.iter().map(|a| (*a).to_owned())) {
-                Parsed::Say(error) => assert_eq!(error.exit_code(), status),
-                Parsed::Run(options) => panic!("{options:?}"),
-            }
+            assert_eq!(parse(args.map(str::to_owned)).unwrap_err().exit_code(), status);
         }
     }
 }

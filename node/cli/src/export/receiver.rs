@@ -4,18 +4,17 @@ use std::cell::Cell;
 use std::path::Path;
 use std::time::Duration;
 
-use chrono::DateTime;
-use clap::ArgMatches;
 use client::encode::compress;
 use client::login::Http;
 use client::remote_write::VERSION_1;
-use client::{cause_of, read_body, read_error_text};
+use client::{cause_of, read_body, read_error_text, retry_after};
 use proto::histogram::{CounterResetHint, FlatHistogram};
 use proto::remote_write::RequestWriter;
 use reqwest::Url;
-use reqwest::header::{CONTENT_TYPE, HeaderMap, LOCATION, RETRY_AFTER};
+use reqwest::header::{CONTENT_TYPE, HeaderMap, LOCATION};
 use storage::chunk::Value;
 
+use super::ExportFlags;
 use super::delivery::{Receiver, Reply, Run};
 use crate::CliError;
 use crate::remote::{client_for, naming};
@@ -37,26 +36,20 @@ const VICTORIA_ROUTES: [&str; 3] = ["/api/v1/write", "/api/v1/push", "/prometheu
 pub(super) struct HttpReceiver {
     http: Http,
     url: Url,
-    now_ms: fn() -> i64,
     is_victoria: Cell<bool>,
     suits_victoria: bool,
 }
 
 impl HttpReceiver {
-    pub(super) fn new(
-        url: Url,
-        arguments: &ArgMatches,
-        now_ms: fn() -> i64,
-    ) -> Result<HttpReceiver, CliError> {
-        let text = |name: &str| arguments.get_one::<String>(name).map(String::as_str);
-        let flag = "target.http.config.file";
-        let login = text(flag).map(|path| (flag, Path::new(path)));
-        let http = client_for(naming(text("target-tenant"))?, login)?;
+    pub(super) fn new(url: Url, flags: &ExportFlags) -> Result<HttpReceiver, CliError> {
+        let login = flags.target_login_file.as_deref().map(Path::new);
+        let login = login.map(|path| ("target.http.config.file", path));
+        let http = client_for(naming(flags.target_tenant.as_deref())?, login)?;
         let path = url.path().trim_end_matches('/');
         let suits_victoria = VICTORIA_ROUTES.iter().any(|route| path.ends_with(route))
             && !path.contains("/import/")
-            || arguments.get_flag("trust-receiver");
-        Ok(HttpReceiver { http, url, now_ms, is_victoria: Cell::new(false), suits_victoria })
+            || flags.trust_receiver;
+        Ok(HttpReceiver { http, url, is_victoria: Cell::new(false), suits_victoria })
     }
 
     /// Known after the first response.
@@ -128,7 +121,7 @@ impl Receiver for HttpReceiver {
                        this URL there, give --trust-receiver";
             return Reply::Unusable(why.to_owned());
         }
-        judge(status, &headers, &read_error_text(response).await, (self.now_ms)())
+        judge(status, &headers, &read_error_text(response).await)
     }
 }
 
@@ -166,7 +159,7 @@ fn encode(runs: &[Run<'_>]) -> RequestWriter {
     request
 }
 
-fn judge(status: u16, headers: &HeaderMap, body: &str, now_ms: i64) -> Reply {
+fn judge(status: u16, headers: &HeaderMap, body: &str) -> Reply {
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("");
     let is_page =
         header(CONTENT_TYPE).starts_with("text/html") && !body.is_empty() || body.starts_with('<');
@@ -175,7 +168,7 @@ fn judge(status: u16, headers: &HeaderMap, body: &str, now_ms: i64) -> Reply {
         false => format!("status {status}: {:.400}", body.replace('\n', "; ")),
     };
     let words = body.to_lowercase().replace(['-', '_'], " ");
-    let wait = retry_after(header(RETRY_AFTER), now_ms);
+    let wait = retry_after(headers).map(|wait| wait.min(RETRY_AFTER_MAX));
     match status {
         200..300 if is_page => Reply::Unusable(format!(
             "{why} comes with a web page, such as a login form: check the URL and \
@@ -203,17 +196,16 @@ fn judge(status: u16, headers: &HeaderMap, body: &str, now_ms: i64) -> Reply {
     }
 }
 
-fn retry_after(text: &str, now_ms: i64) -> Option<Duration> {
-    let wait = text.trim().parse().map(Duration::from_secs).ok().or_else(|| {
-        let at_ms = DateTime::parse_from_rfc2822(text).ok()?.timestamp_millis();
-        u64::try_from(at_ms - now_ms).ok().map(Duration::from_millis)
-    });
-    wait.map(|wait| wait.min(RETRY_AFTER_MAX))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_wait_is_shortened() {
+        let headers = HeaderMap::from_iter([(reqwest::header::RETRY_AFTER, 86_400.into())]);
+        let Reply::Throttled { wait, .. } = judge(429, &headers, "") else { panic!() };
+        assert_eq!(wait, Some(RETRY_AFTER_MAX));
+    }
 
     #[test]
     fn only_a_plain_success_is_accepted() {
@@ -235,21 +227,8 @@ mod tests {
             (500, "native histograms are disabled", "Unusable"),
             (503, "", "was_sent: true"),
         ] {
-            let reply = format!("{:?}", judge(status, &HeaderMap::new(), body, 0));
+            let reply = format!("{:?}", judge(status, &HeaderMap::new(), body));
             assert!(reply.contains(expected), "{status} {body}: {reply}");
-        }
-    }
-
-    #[test]
-    fn retry_after_is_seconds_or_a_date() {
-        for (text, seconds) in [
-            ("12", Some(12)),
-            ("Thu, 01 Jan 1970 00:00:30 GMT", Some(29)),
-            ("Thu, 01 Jan 1970 00:00:00 GMT", None),
-            ("86400", Some(600)),
-            ("soon", None),
-        ] {
-            assert_eq!(retry_after(text, 1_000), seconds.map(Duration::from_secs), "{text}");
         }
     }
 }

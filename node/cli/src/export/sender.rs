@@ -7,7 +7,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use clap::ArgMatches;
 use futures::stream::{self, StreamExt};
 use proto::{Labels, SeriesId};
 use reqwest::Url;
@@ -15,6 +14,7 @@ use storage::chunk::Value;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use super::ExportFlags;
 use super::delivery::{Delivered, Delivery, Fate, Request, Run, Stop};
 use super::frames::Frames;
 use super::losses::{Kind, Losses};
@@ -154,17 +154,16 @@ fn times_of(run: Run<'_>) -> Vec<i64> {
 impl Sender {
     pub(super) fn new(
         url: Url,
-        arguments: &ArgMatches,
+        flags: &ExportFlags,
         now_ms: fn() -> i64,
     ) -> Result<Sender, CliError> {
-        let number = |name| *arguments.get_one::<u32>(name).expect("it has a default") as usize;
-        let receiver = HttpReceiver::new(url, arguments, now_ms)?;
-        let keeps_going = arguments.get_flag("keep-going");
-        let is_trusted = arguments.get_flag("trust-receiver");
+        let receiver = HttpReceiver::new(url, flags)?;
+        let keeps_going = flags.keep_going;
+        let is_trusted = flags.trust_receiver;
         Ok(Sender {
-            delivery: Delivery::new(receiver, number("request-samples"), keeps_going),
-            concurrency: number("concurrency"),
-            concurrency_max: number("concurrency"),
+            delivery: Delivery::new(receiver, flags.request_samples as usize, keeps_going),
+            concurrency: flags.concurrency as usize,
+            concurrency_max: flags.concurrency as usize,
             refused: BTreeSet::new(),
             limits: SilentLimits::of_other(""),
             has_limits: false,

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use clap::ArgMatches;
 use journal::files::OsFiles;
 use proto::labels::{DELTA, TEMPORALITY_LABEL};
 use proto::{Labels, SeriesId, TenantName, is_stale};
@@ -18,6 +17,7 @@ use storage::chunk::{Value, for_each_sample, sample_count};
 use storage::{Chunk, StorageError};
 use ulid::Ulid;
 
+use super::ExportFlags;
 use super::frames::Frames;
 use super::sender::Sender;
 use super::state::{ExportState, StateFile, Totals};
@@ -28,19 +28,8 @@ use crate::{CliError, notation};
 pub(super) const LENGTH_MS_MAX: i64 = 256 * HOUR_MS;
 const STATE_FILE: &str = "export.json";
 const SHOWN_EVERY_SERIES: u64 = 256;
-/// The flags that apply only to some formats.
-const OF_REMOTE_WRITE: [&str; 7] = [
-    "send-native-histograms",
-    "target-tenant",
-    "target.http.config.file",
-    "keep-going",
-    "trust-receiver",
-    "concurrency",
-    "request-samples",
-];
 /// Prometheus' tools refuse a directory without it.
 const WAL_FOLDER: &str = "wal";
-const OF_SAMPLES: [&str; 2] = ["drop-stale-markers", "drop-native-histograms"];
 
 pub(super) enum Target {
     Blocks(PathBuf),
@@ -49,24 +38,12 @@ pub(super) enum Target {
     Receiver(Url),
 }
 
-/// The target without credentials. A state that lies beside its output may move with it.
-pub(super) fn name_of(arguments: &ArgMatches) -> Option<String> {
-    match Target::of(arguments).ok()? {
-        Target::Receiver(url) => Some(url.origin().ascii_serialization() + url.path()),
-        Target::Text(Some(path)) if arguments.contains_id("state-file") => {
-            Some(std::path::absolute(path).ok()?.display().to_string())
-        }
-        Target::Text(_) | Target::Blocks(_) => None,
-    }
-}
-
 impl Target {
-    pub(super) fn of(arguments: &ArgMatches) -> Result<Target, CliError> {
-        let text = arguments.get_one::<String>("TARGET").map_or("", String::as_str);
-        let format = arguments.get_one::<String>("format").map(String::as_str);
-        let (target, unfit) = match (format, text.contains("://")) {
+    pub(super) fn of(flags: &ExportFlags) -> Result<Target, CliError> {
+        let text = flags.target.as_str();
+        let (target, unfit) = match (flags.format.as_deref(), text.contains("://")) {
             (Some("remote-write"), _) | (None, true) => {
-                (Target::Receiver(url_of("TARGET", text)?), Vec::new())
+                (Target::Receiver(url_of("TARGET", text)?), None)
             }
             (None, false) if text.contains(':') && text.contains("/api/") => {
                 return Err(CliError::Usage(format!(
@@ -74,17 +51,27 @@ impl Target {
                 )));
             }
             (Some("openmetrics"), false) if !text.is_empty() => {
-                (Target::Text((text != "-").then(|| text.into())), OF_REMOTE_WRITE.to_vec())
+                (Target::Text((text != "-").then(|| text.into())), flags.of_remote_write())
             }
             (_, false) if !["", "-"].contains(&text) => {
-                (Target::Blocks(text.into()), [&OF_REMOTE_WRITE[..], &OF_SAMPLES].concat())
+                (Target::Blocks(text.into()), flags.of_remote_write().or(flags.of_samples()))
             }
             _ => return Err(CliError::Usage(format!("{text:?} is no target for this --format"))),
         };
-        let given = Some(clap::parser::ValueSource::CommandLine);
-        match unfit.iter().find(|flag| arguments.value_source(flag) == given) {
+        match unfit {
             Some(flag) => Err(CliError::Usage(format!("--{flag} does not apply to this --format"))),
             None => Ok(target),
+        }
+    }
+
+    /// The target without credentials. A state that lies beside its output may move with it.
+    pub(super) fn name(&self, has_state_elsewhere: bool) -> Option<String> {
+        match self {
+            Target::Receiver(url) => Some(url.origin().ascii_serialization() + url.path()),
+            Target::Text(Some(path)) if has_state_elsewhere => {
+                Some(std::path::absolute(path).ok()?.display().to_string())
+            }
+            Target::Text(_) | Target::Blocks(_) => None,
         }
     }
 
@@ -191,13 +178,13 @@ impl Sink {
     /// Removes what an interrupted run has written beyond its state.
     pub(super) fn open(
         target: Target,
-        arguments: &ArgMatches,
+        flags: &ExportFlags,
         state: &ExportState,
         now_ms: fn() -> i64,
     ) -> Result<Sink, CliError> {
         let mut fit = Fit {
-            drops_markers: arguments.get_flag("drop-stale-markers"),
-            drops_histograms: arguments.get_flag("drop-native-histograms"),
+            drops_markers: flags.drop_stale_markers,
+            drops_histograms: flags.drop_native_histograms,
             refuses_markers: None,
             refuses_histograms: None,
         };
@@ -223,7 +210,7 @@ impl Sink {
                     "stale markers, which OpenMetrics cannot hold. With --drop-stale-markers, \
                      series show for five minutes after their end",
                 );
-                fit.refuses_histograms = (!arguments.get_flag("send-native-histograms")).then_some(
+                fit.refuses_histograms = (!flags.send_native_histograms).then_some(
                     "native histograms, which OpenMetrics cannot hold: use --format=blocks, or \
                      --drop-native-histograms",
                 );
@@ -233,11 +220,11 @@ impl Sink {
                 Ok(Sink::Text(path.map(open).transpose()?, fit))
             }
             Target::Receiver(url) => {
-                fit.refuses_histograms = (!arguments.get_flag("send-native-histograms")).then_some(
+                fit.refuses_histograms = (!flags.send_native_histograms).then_some(
                     "native histograms, which some receivers drop without an error: give \
                      --send-native-histograms or --drop-native-histograms",
                 );
-                Ok(Sink::Receiver(Sender::new(url, arguments, now_ms)?.into(), fit))
+                Ok(Sink::Receiver(Sender::new(url, flags, now_ms)?.into(), fit))
             }
         }
     }

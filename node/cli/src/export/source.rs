@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use api::query_api::remote_read::{CAVEATS_HEADER, Caveat};
 use bytes::Bytes;
-use clap::ArgMatches;
 use prost::Message;
 use proto::labels::METRIC_NAME;
 use proto::remote_read::label_matcher::Type;
@@ -17,6 +16,7 @@ use reqwest::header::HeaderMap;
 use ruler::backfill_client::HOUR_MS;
 use tokio::time::Instant;
 
+use super::ExportFlags;
 use super::state::Piece;
 use crate::admin::{ApiResponse, Question};
 use crate::grid::printable;
@@ -49,7 +49,7 @@ pub(super) struct Read {
 }
 
 pub(super) struct Source<'a> {
-    arguments: &'a ArgMatches,
+    flags: &'a ExportFlags,
     tenant: TenantName,
     selectors: Vec<Vec<Matcher>>,
     /// Until then, a node that cannot be reached is probably a typo.
@@ -59,14 +59,14 @@ pub(super) struct Source<'a> {
 
 impl<'a> Source<'a> {
     pub(super) fn new(
-        arguments: &'a ArgMatches,
+        flags: &'a ExportFlags,
         tenant: TenantName,
         texts: Vec<String>,
     ) -> Result<Source<'a>, CliError> {
         let each = texts.iter().map(|text| notation::matchers_of("--match", text));
         let selectors = each.collect::<Result<_, _>>()?;
         Ok(Source {
-            arguments,
+            flags,
             tenant,
             selectors,
             has_responded: Cell::new(false),
@@ -97,8 +97,7 @@ impl<'a> Source<'a> {
             found => found?,
         };
         // Without the flag, a read of these times decides on the warning.
-        let is_empty =
-            data.is_empty() && (warnings.is_empty() || self.arguments.get_flag("allow-incomplete"));
+        let is_empty = data.is_empty() && (warnings.is_empty() || self.flags.allow_incomplete);
         self.has_skipped_warning.update(|has| has || is_empty && !warnings.is_empty());
         Ok(is_empty)
     }
@@ -134,7 +133,7 @@ impl<'a> Source<'a> {
     }
 
     pub(super) async fn read(&self, piece: &Piece) -> Result<Read, Miss> {
-        let dedup = !self.arguments.get_flag("keep-replicas");
+        let dedup = !self.flags.keep_replicas;
         let question = self.question(&["read"])?;
         let question = question.with("dedup", &dedup.to_string()).with_message(self.message(piece));
         let (headers, body) = self.fetch(&question).await?;
@@ -154,16 +153,14 @@ impl<'a> Source<'a> {
 
     fn allow(&self, caveat: Caveat, text: &str) -> Result<&'static str, Miss> {
         match caveat {
-            Caveat::Incomplete if self.arguments.get_flag("allow-incomplete") => {
-                Ok(MAY_BE_INCOMPLETE)
-            }
-            Caveat::NotRestored if self.arguments.get_flag("allow-incomplete") => {
+            Caveat::Incomplete if self.flags.allow_incomplete => Ok(MAY_BE_INCOMPLETE),
+            Caveat::NotRestored if self.flags.allow_incomplete => {
                 Ok("the export ignores the deletions and corrections of an earlier cluster")
             }
-            Caveat::Downsampled if self.arguments.get_flag("allow-downsampled") => {
+            Caveat::Downsampled if self.flags.allow_downsampled => {
                 Ok("some times have only the mean of each downsampled window")
             }
-            Caveat::FalseResets if self.arguments.get_flag("allow-false-resets") => {
+            Caveat::FalseResets if self.flags.allow_false_resets => {
                 Ok("some counters fall or jump, because two senders disagree on them")
             }
             Caveat::FalseResets => Err(Miss::Final(format!(
@@ -202,8 +199,8 @@ impl<'a> Source<'a> {
     }
 
     fn question(&self, path: &[&str]) -> Result<Question, Miss> {
-        let question = Question::below_api(self.arguments, path);
-        let partial = self.arguments.get_flag("allow-incomplete").to_string();
+        let question = Question::below_api(&self.flags.node, path);
+        let partial = self.flags.allow_incomplete.to_string();
         Ok((question.map_err(|error| Miss::Final(error.to_string()))?)
             .with("tenant", self.tenant.as_str())
             .with("tenant_label", "false")
@@ -240,9 +237,7 @@ impl<'a> Source<'a> {
             // A policy that limits the length of queries gives 400.
             400 | 413 | 422 => Miss::TooLarge(why),
             503 | 504 if began.elapsed() > SLOW => Miss::TooLarge(why),
-            503 if !self.arguments.get_flag("allow-incomplete") => {
-                Miss::Passing(format!("{why}. {INCOMPLETE}"))
-            }
+            503 if !self.flags.allow_incomplete => Miss::Passing(format!("{why}. {INCOMPLETE}")),
             429 | 502..=504 => Miss::Passing(why),
             _ if json.is_object() => Miss::Final(question.refused(status, &body).to_string()),
             _ => Miss::Final(format!("{} responds with {status}: {why}", question.origin())),

@@ -2,48 +2,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clap::ArgMatches;
+use api::responses::rules::RuleGroups;
 use proto::Matcher;
 use proto::labels::METRIC_NAME;
 use query::{Engine, Plan, QueryTimes};
 use ruler::backfill_client::{HOUR_MS, date};
-use serde::Deserialize;
 
 use crate::admin::{ApiResponse, Question};
 use crate::correction::Scope;
 use crate::grid::printable;
 
-#[derive(Deserialize)]
-struct Groups {
-    groups: Vec<Group>,
-}
-
-#[derive(Deserialize)]
-struct Group {
-    rules: Vec<Rule>,
-}
-
-#[derive(Deserialize)]
-struct Rule {
-    name: String,
-    query: String,
-}
-
 /// `metrics` are those that the scope had before the correction, and has after it.
-pub(super) fn warn(
-    arguments: &ArgMatches,
-    scope: &Scope<'_>,
-    metrics: &BTreeSet<String>,
-    now_ms: i64,
-) {
+pub(super) fn warn(scope: &Scope<'_>, metrics: &BTreeSet<String>, now_ms: i64) {
     let tenant = scope.tenant.as_str();
-    let found = Question::below_api(arguments, &["rules"]).and_then(|question| {
+    let found = Question::below_api(scope.node, &["rules"]).and_then(|question| {
         // Every node has the definitions, even if an evaluator is down.
         let question = question.with("partial_response", "true");
-        question.with("tenant", tenant).with("type", "record").answer_of::<ApiResponse<Groups>>()
+        question
+            .with("tenant", tenant)
+            .with("type", "record")
+            .answer_of::<ApiResponse<RuleGroups>>()
     });
     let rules = match found {
-        Ok(found) => Vec::from_iter(found.data.groups.into_iter().flat_map(|group| group.rules)),
+        Ok(found) => Vec::from_iter(
+            found
+                .data
+                .groups
+                .into_iter()
+                .flat_map(|group| group.rules)
+                .map(|rule| (rule.name, rule.query)),
+        ),
         Err(error) => {
             return eprintln!("warning: recording rules may have read the old samples: {error}");
         }
@@ -72,14 +60,14 @@ pub(super) fn warn(
     }
 }
 
-/// The rules that may read these metrics, each with the time that it looks back.
-fn readers(rules: &[Rule], metrics: &BTreeSet<String>) -> BTreeMap<String, i64> {
+/// Of rules with these names and queries, those that may read the metrics, and how far back.
+fn readers(rules: &[(String, String)], metrics: &BTreeSet<String>) -> BTreeMap<String, i64> {
     let mut readers = BTreeMap::new();
-    for rule in rules.iter().filter(|rule| !metrics.contains(&rule.name)) {
-        let plan = Engine::default().prepare(&rule.query, QueryTimes::Instant(0));
+    for (name, query) in rules.iter().filter(|(name, _)| !metrics.contains(name)) {
+        let plan = Engine::default().prepare(query, QueryTimes::Instant(0));
         for request in plan.iter().flat_map(Plan::requests) {
             if metrics.iter().any(|metric| selects(&request.matchers, metric)) {
-                let reach_ms: &mut i64 = readers.entry(rule.name.clone()).or_default();
+                let reach_ms: &mut i64 = readers.entry(name.clone()).or_default();
                 *reach_ms = request.start_ms.saturating_neg().max(*reach_ms);
             }
         }
@@ -98,7 +86,7 @@ mod tests {
     #[test]
     fn a_rule_is_named_with_its_longest_range() {
         let rules = [("a", "sum(b) + rate(b[1d])"), ("c", "sum(other)"), ("d", "{job='j'}[1h:]")];
-        let rules = rules.map(|(name, query)| Rule { name: name.into(), query: query.into() });
+        let rules = rules.map(|(name, query)| (name.into(), query.into()));
         let found = readers(&rules, &["b".to_owned()].into());
         assert_eq!(Vec::from_iter(found.keys()), ["a", "d"]);
         assert!((86_399_999..=86_400_000).contains(&found["a"]), "{found:?}");

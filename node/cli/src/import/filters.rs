@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use api::responses::bucket::LoadedRule;
-use clap::ArgMatches;
 use cluster::state::{Backup, Effect};
 use proto::labels::METRIC_NAME;
 use proto::tombstones::Tombstone;
@@ -15,8 +14,9 @@ use storage::import::{Sieve, Sifted};
 use storage::objstore::Bucket;
 use tenants::stored_group::unpack;
 
-use super::ImportRules;
+use super::{ImportFlags, ImportRules};
 use crate::admin::Question;
+use crate::arguments::NodeFlags;
 use crate::correction::{Scope, saved_state};
 use crate::times::{seconds, time_ms};
 use crate::{CliError, notation};
@@ -40,12 +40,9 @@ fn runs(ends_ms: impl Iterator<Item = i64>) -> Vec<(i64, i64)> {
 }
 
 /// Asks the node which results its recording rules have from before their groups were created.
-pub(super) fn find_earlier(arguments: &ArgMatches, tenant: &TenantName, rules: &mut ImportRules) {
-    if arguments.get_flag("keep-rule-results") || arguments.get_flag("replace") {
-        return;
-    }
+pub(super) fn find_earlier(node: &NodeFlags, tenant: &TenantName, rules: &mut ImportRules) {
     let mut all = rules.recorded.iter_mut().flatten().filter(|rule| !rule.is_alert);
-    if let Err(error) = all.try_for_each(|rule| find_earlier_results(rule, arguments, tenant)) {
+    if let Err(error) = all.try_for_each(|rule| find_earlier_results(rule, node, tenant)) {
         eprintln!("warning: results of a backfill may count twice after this import: {error}");
     }
 }
@@ -95,14 +92,14 @@ async fn doubled(bucket: &Bucket, tenant: &TenantName) -> Result<Vec<Tombstone>,
 
 /// The sieve of a plain import.
 pub(super) async fn plain(
-    arguments: &ArgMatches,
+    flags: &ImportFlags,
     bucket: &Bucket,
     tenant: &TenantName,
     rules: Option<&ImportRules>,
 ) -> Result<Sieve, StorageError> {
     let mut sieve = Sieve::default();
     match rules {
-        _ if arguments.get_flag("keep-rule-results") => {}
+        _ if flags.keep_rule_results => {}
         Some(rules) => {
             sieve.except = rules.recorded.iter().flatten().flat_map(tombstones).collect();
         }
@@ -173,13 +170,14 @@ fn first_of(names: &BTreeSet<String>) -> String {
 
 /// What `--replace` replaces, and the sieve that imports nothing else.
 pub(super) fn replacing<'a>(
-    arguments: &'a ArgMatches,
+    flags: &'a ImportFlags,
+    node: &'a NodeFlags,
     tenant: &TenantName,
     rules: &ImportRules,
     now_ms: i64,
 ) -> Result<(Scope<'a>, Sieve), CliError> {
-    let start_ms = time_ms(arguments, "start", now_ms)?.unwrap_or(0);
-    let times = start_ms..time_ms(arguments, "end", now_ms)?.unwrap_or(0);
+    let start_ms = time_ms("start", flags.start.as_deref(), now_ms)?.unwrap_or(0);
+    let times = start_ms..time_ms("end", flags.end.as_deref(), now_ms)?.unwrap_or(0);
     if times.is_empty()
         || times.start % HOUR_MS != 0
         || times.end % HOUR_MS != 0
@@ -196,15 +194,22 @@ pub(super) fn replacing<'a>(
             date(now_ms - raw_ms)
         )));
     }
-    let selectors: Vec<String> =
-        arguments.get_many("match").into_iter().flatten().cloned().collect();
     let mut sieve = Sieve::default();
-    for text in &selectors {
+    for text in &flags.selectors {
         let mut matchers = notation::matchers_of("--match", text)?;
         matchers.retain(|matcher| matcher.name() != rules.tenant_label);
         sieve.only.push(Tombstone::new("", matchers, times.start, times.end - 1));
     }
-    Ok((Scope { arguments, tenant: tenant.clone(), selectors, times }, sieve))
+    let scope = Scope {
+        node,
+        bucket: &flags.bucket,
+        tmp_dir: flags.tmp_dir.as_deref(),
+        flags: &flags.correction,
+        tenant: tenant.clone(),
+        selectors: flags.selectors.clone(),
+        times,
+    };
+    Ok((scope, sieve))
 }
 
 /// The old system's results for these times would count beside the cluster's own.
@@ -224,11 +229,11 @@ fn tombstones(rule: &LoadedRule) -> Vec<Tombstone> {
 
 fn find_earlier_results(
     rule: &mut LoadedRule,
-    arguments: &ArgMatches,
+    node: &NodeFlags,
     tenant: &TenantName,
 ) -> Result<(), CliError> {
     let selector = notation::selector(&[Matcher::equal(METRIC_NAME, &rule.name)]);
-    let question = Question::below_api(arguments, &["query_range"])?
+    let question = Question::below_api(node, &["query_range"])?
         .with("query", &format!("group(present_over_time({selector}[{STEP_MS}ms]))"))
         .with("tenant", tenant.as_str())
         .with("start", &seconds(rule.from_ms - EARLIER_MS))

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
-use clap::ArgMatches;
 use config::read_file;
 use proto::TenantName;
 use reqwest::header::HeaderMap;
@@ -12,9 +11,11 @@ use storage::import::{Folder, Writer, accounts_in, folders};
 use storage::objstore::{Bucket, ObjstoreConfig, Provider};
 use tokio::runtime::Runtime;
 
+use super::flags::{ImportFlags, SourceSystem};
 use super::victoria::{self, Server};
 use super::{failed_plainly, input};
 use crate::CliError;
+use crate::arguments::first_given;
 use crate::grid::printable;
 use crate::remote::{Failure, Remote, url_of};
 use crate::times::time_ms;
@@ -56,18 +57,18 @@ fn failed(error: impl ToString) -> CliError {
 }
 
 impl Choice {
-    fn of(arguments: &ArgMatches) -> Result<Choice, CliError> {
+    fn of(flags: &ImportFlags) -> Result<Choice, CliError> {
         let tenant = |flag: &str, name: &str| {
             TenantName::new(name).map_err(|error| usage(format!("{flag}: {error}")))
         };
         let mut named = Vec::new();
-        for text in arguments.get_many::<String>("source-tenant").into_iter().flatten() {
+        for text in &flags.source_tenant {
             named.push(match text.split_once('=') {
                 Some((old, new)) => (old.to_owned(), Some(tenant("--source-tenant", new)?)),
                 None => (text.clone(), None),
             });
         }
-        let target = arguments.get_one::<String>("tenant").map(|name| tenant("--tenant", name));
+        let target = flags.tenant.as_ref().map(|name| tenant("--tenant", name));
         Ok(Choice { target: target.transpose()?, named })
     }
 
@@ -123,40 +124,41 @@ impl Choice {
 }
 
 /// At least one. Nothing is imported before all of them are known.
-pub(super) fn of(
-    arguments: &ArgMatches,
-    runtime: &Runtime,
-    now_ms: i64,
-) -> Result<Sources, CliError> {
-    let choice = Choice::of(arguments)?;
-    let system = arguments.get_one::<String>("from").map(String::as_str);
+pub(super) fn of(flags: &ImportFlags, runtime: &Runtime, now_ms: i64) -> Result<Sources, CliError> {
+    let choice = Choice::of(flags)?;
+    // These also say what is replaced, whatever the source is.
+    let filters = !flags.correction.replace;
+    let start = ("start", filters && flags.start.is_some());
+    let end = ("end", filters && flags.end.is_some());
+    let selectors = ("match", filters && !flags.selectors.is_empty());
+    let without = ("without-label", !flags.without_label.is_empty());
     let mut sources = Vec::new();
-    for path in arguments.get_many::<PathBuf>("PATH").into_iter().flatten() {
+    for path in &flags.paths {
         let url = path.to_str().filter(|text| text.contains("://"));
         if url.is_none() && !input::is_stdin(path) {
             path.metadata().map_err(|error| usage(format!("{}: {error}", path.display())))?;
         }
-        sources.extend(match (system, url) {
-            (Some("victoriametrics"), Some(url)) => {
-                refuse(arguments, &["without-label"], "VictoriaMetrics")?;
-                runtime.block_on(of_server(arguments, &choice, url, now_ms))?
+        sources.extend(match (flags.from, url) {
+            (Some(SourceSystem::VictoriaMetrics), Some(url)) => {
+                refuse(&[without], "VictoriaMetrics")?;
+                runtime.block_on(of_server(flags, &choice, url, now_ms))?
             }
             (_, Some(_)) => {
                 let text = "a URL needs --from=victoriametrics; for a bucket, name its file";
                 return Err(usage(text));
             }
-            (Some("victoriametrics"), None) => {
+            (Some(SourceSystem::VictoriaMetrics), None) => {
                 refuse(
-                    arguments,
-                    &["start", "end", "match", "reread", "without-label"],
+                    &[start, end, selectors, ("reread", flags.reread), without],
                     "a saved export",
                 )?;
                 of_saved_export(&choice, path)?
             }
             (Some(system), None) => {
-                refuse(arguments, &["match"], "a bucket")?;
-                let writer = if system == "cortex" { Writer::Cortex } else { Writer::Mimir };
-                let times = times_of(arguments, now_ms, i64::MAX)?;
+                refuse(&[selectors], "a bucket")?;
+                let writer =
+                    if system == SourceSystem::Cortex { Writer::Cortex } else { Writer::Mimir };
+                let times = times_of(flags, now_ms, i64::MAX)?;
                 runtime.block_on(of_bucket(&choice, path, writer, times))?
             }
             (None, None) => {
@@ -168,19 +170,16 @@ pub(super) fn of(
 }
 
 /// A filter that is ignored would import more than was asked for.
-fn refuse(arguments: &ArgMatches, flags: &[&str], source: &str) -> Result<(), CliError> {
-    let given = Some(clap::parser::ValueSource::CommandLine);
-    let is_replaced =
-        |flag| arguments.get_flag("replace") && ["start", "end", "match"].contains(flag);
-    match flags.iter().find(|flag| arguments.value_source(flag) == given && !is_replaced(*flag)) {
+fn refuse(flags: &[(&'static str, bool)], source: &str) -> Result<(), CliError> {
+    match first_given(flags) {
         Some(flag) => Err(usage(format!("--{flag} does not apply to {source}"))),
         None => Ok(()),
     }
 }
 
-fn times_of(arguments: &ArgMatches, now_ms: i64, latest_ms: i64) -> Result<Range<i64>, CliError> {
-    let end_ms = time_ms(arguments, "end", now_ms)?.unwrap_or(latest_ms).min(latest_ms);
-    let times = time_ms(arguments, "start", now_ms)?.unwrap_or(i64::MIN)..end_ms;
+fn times_of(flags: &ImportFlags, now_ms: i64, latest_ms: i64) -> Result<Range<i64>, CliError> {
+    let end_ms = time_ms("end", flags.end.as_deref(), now_ms)?.unwrap_or(latest_ms).min(latest_ms);
+    let times = time_ms("start", flags.start.as_deref(), now_ms)?.unwrap_or(i64::MIN)..end_ms;
     if times.is_empty() {
         Err(usage("--start must be in the past, and before --end"))
     } else {
@@ -226,17 +225,17 @@ fn open_source(path: &Path) -> Result<Bucket, String> {
 }
 
 async fn of_server(
-    arguments: &ArgMatches,
+    flags: &ImportFlags,
     choice: &Choice,
     url: &str,
     now_ms: i64,
 ) -> Result<Sources, CliError> {
-    if !arguments.contains_id("start") {
+    if flags.start.is_none() {
         return Err(usage(
             "--start is needed: give the time of the oldest sample, or an earlier one",
         ));
     }
-    let times = times_of(arguments, now_ms, now_ms)?;
+    let times = times_of(flags, now_ms, now_ms)?;
     let url = url_of("PATH", url).map_err(|_| usage("the source is no HTTP address"))?;
     if url.path().contains("/select/multitenant") {
         return Err(usage("that path mixes all accounts: give the address of vmselect without it"));
@@ -247,11 +246,10 @@ async fn of_server(
              an error",
         ));
     }
-    let base = Remote::new(url, HeaderMap::new(), arguments, "source.http.config.file")?;
-    let selectors = arguments.get_many::<String>("match").into_iter().flatten();
-    let selectors = Vec::from_iter(selectors.cloned());
+    let login = flags.source_login_file.as_deref();
+    let base = Remote::new(url, HeaderMap::new(), "source.http.config.file", login)?;
     let source = |account: Option<&str>| Source::Server {
-        server: Server::new(&base, account, &selectors),
+        server: Server::new(&base, account, &flags.selectors),
         times: times.clone(),
     };
     let known = match (victoria::accounts(&base, &times).await, choice.only()) {

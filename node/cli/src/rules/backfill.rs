@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::Args;
 use journal::files::OsFiles;
 use proto::{Labels, TenantName};
 use ruler::backfill_client::wire::{Counts, Job, Plan, Replaced, hull};
@@ -15,9 +15,9 @@ use storage::{Chunk, StorageError};
 use tokio::runtime::Runtime;
 
 use crate::admin::Question;
-use crate::arguments::{asks_a_node, example};
-use crate::bucket::{bucket_config, config_argument, open_bucket_to_write};
-use crate::correction::{self, Scope, unchanged};
+use crate::arguments::{NodeFlags, example};
+use crate::bucket::BucketFlag;
+use crate::correction::{CorrectionFlags, Scope, await_backup, label_of, unchanged};
 use crate::grid::{Grid, printable};
 use crate::import::{ask_node, check_bucket};
 use crate::progress::Bar;
@@ -28,72 +28,66 @@ use crate::{CliError, notation, print};
 /// A request may run several queries, each until `--query.timeout`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
 
-pub(super) fn command() -> Command {
-    let arguments = [
-        Arg::new("tenant")
-            .long("tenant")
-            .value_name("NAME")
-            .required(true)
-            .help("Tenant of the rules"),
-        times::argument("start", "First time").required(true),
-        times::argument("end", "Last time [default: each group's last evaluation]"),
-        Arg::new("namespace")
-            .long("namespace")
-            .value_name("NAME")
-            .help("Only this namespace or file, as `granary rules ls` shows it"),
-        Arg::new("group")
-            .long("group")
-            .value_name("NAME")
-            .help("Only this group, and the rules that it reads"),
-        Arg::new("rule")
-            .long("rule")
-            .value_name("METRIC")
-            .help("Only the rules that record this metric, and those that they read"),
-        config_argument(),
-        Arg::new("tmp-dir")
-            .long("tmp-dir")
-            .value_name("PATH")
-            .value_parser(value_parser!(PathBuf))
-            .help("Where blocks are written [default: $TMPDIR, else /tmp]"),
-        Arg::new("exact-labels")
-            .long("exact-labels")
-            .action(ArgAction::SetTrue)
-            .help("Also fill times that have the metric with more or fewer labels"),
-        Arg::new("allow-missing-data").long("allow-missing-data").action(ArgAction::SetTrue).help(
-            "Also evaluate on samples that are downsampled, or partly late, expired or deleted",
-        ),
-        Arg::new("dry-run")
-            .long("dry-run")
-            .action(ArgAction::SetTrue)
-            .help("Only show the rules and their times"),
-    ];
-    asks_a_node(Command::new("backfill").args(arguments))
-        .args(correction::arguments(
-            "Replace the existing results too, and those of the rules that read them",
-        ))
-        .about("Evaluate recording rules at the past times that have no result")
-        .long_about(
-            "Evaluate recording rules at the past times that have no result.\n\n\
-             The rules must be loaded in the cluster. A second run goes on where the first one\n\
-             stopped.",
-        )
-        .mut_arg("output", |output| output.hide(true))
-        .after_long_help(example(
-            "  granary rules backfill --tenant=team-a --group=slo \\\n    \
-             --start=2026-11-01T00:00:00Z --objstore.config-file=bucket.yml",
-        ))
+/// Evaluate recording rules at the past times that have no result
+#[derive(Args)]
+#[command(long_about = "\
+    Evaluate recording rules at the past times that have no result.\n\n\
+    The rules must be loaded in the cluster. A second run goes on where the first one\n\
+    stopped.")]
+#[command(mut_arg("replace", |replace| replace
+    .help("Replace the existing results too, and those of the rules that read them")))]
+#[command(mut_args = times::explain, after_long_help = example(
+    "  granary rules backfill --tenant=team-a --group=slo \\\n    \
+     --start=2026-11-01T00:00:00Z --objstore.config-file=bucket.yml"
+))]
+pub(crate) struct BackfillFlags {
+    /// Tenant of the rules
+    #[arg(long, value_name = "NAME")]
+    tenant: String,
+    /// First time
+    #[arg(long, value_name = "TIME")]
+    start: String,
+    /// Last time [default: each group's last evaluation]
+    #[arg(long, value_name = "TIME")]
+    end: Option<String>,
+    /// Only this namespace or file, as `granary rules ls` shows it
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// Only this group, and the rules that it reads
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    /// Only the rules that record this metric, and those that they read
+    #[arg(long, value_name = "METRIC")]
+    rule: Option<String>,
+    #[command(flatten)]
+    bucket: BucketFlag,
+    /// Where blocks are written [default: $TMPDIR, else /tmp]
+    #[arg(long, value_name = "PATH")]
+    tmp_dir: Option<PathBuf>,
+    /// Also fill times that have the metric with more or fewer labels
+    #[arg(long)]
+    exact_labels: bool,
+    /// Also evaluate on samples that are downsampled, or partly late, expired or deleted
+    #[arg(long)]
+    allow_missing_data: bool,
+    /// Only show the rules and their times
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    node: NodeFlags,
+    #[command(flatten)]
+    correction: CorrectionFlags,
 }
 
-pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), CliError> {
-    let name = arguments.get_one::<String>("tenant").map_or("", String::as_str);
-    let tenant =
-        TenantName::literal(name).map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
-    if !arguments.get_flag("dry-run") {
-        bucket_config(arguments)?;
+pub(super) fn run(flags: &BackfillFlags, now_ms: fn() -> i64) -> Result<(), CliError> {
+    let tenant = TenantName::literal(&flags.tenant)
+        .map_err(|e| CliError::Usage(format!("--tenant: {e}")))?;
+    if !flags.dry_run {
+        flags.bucket.config()?;
     }
-    let cluster = ask_node(arguments, &tenant)?.expect("--node has a default");
-    let mut backfill = backfill_of(arguments, now_ms())?;
-    let mut terminal = Terminal { arguments, uploads: None, bar: Bar::default() };
+    let cluster = ask_node(&flags.node, &tenant)?;
+    let mut backfill = backfill_of(flags, now_ms())?;
+    let mut terminal = Terminal { node: &flags.node, uploads: None, bar: Bar::default() };
     let plan = backfill.plan(&mut terminal);
     terminal.bar.clear();
     let mut plan = plan.map_err(|why| CliError::Failed(printable(&why)))?;
@@ -110,13 +104,12 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     }
     missing.iter().chain(&warnings).for_each(|text| eprintln!("warning: {}", printable(text)));
     refusals.iter().for_each(|text| eprintln!("{}", printable(text)));
-    let scope = scope_of(arguments, &tenant, replaced)?;
-    if arguments.get_flag("dry-run") {
+    let scope = scope_of(flags, &tenant, replaced)?;
+    if flags.dry_run {
         print(&table_of_jobs(&jobs))?;
         return scope.iter().try_for_each(Scope::describe).and(outcome(refusals.len()));
     }
-    let (bucket, runtime) = open_bucket_to_write(arguments)?;
-    let parent = arguments.get_one::<PathBuf>("tmp-dir").cloned();
+    let (bucket, runtime) = flags.bucket.open_to_write()?;
     let tenant_label = cluster.tenant_label;
     if let Some(id) = &cluster.cluster {
         runtime
@@ -126,7 +119,7 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     let begun = scope.as_ref().map(Scope::begin).transpose()?;
     backfill.revision = begun.as_ref().map(|begun| begun.revision.clone());
     deletions.last_ms = begun.iter().map(|it| it.began_ms).fold(deletions.last_ms, i64::max);
-    let labels = begun.iter().map(|begun| begun.label()).collect();
+    let labels = begun.iter().map(label_of).collect();
     let target = Target { tenant, tenant_label, labels, without: Vec::new() };
     let tell = &mut |progress: Progress<'_>| {
         if let Progress::Warning(text) = progress {
@@ -135,9 +128,9 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
     };
     let opened = runtime.block_on(async {
         if let (Some(begun), Some(id)) = (&begun, &cluster.cluster) {
-            begun.await_backup(&bucket, id).await?;
+            await_backup(begun, &bucket, id).await?;
         }
-        let scratch = Scratch::create(&parent.unwrap_or_else(std::env::temp_dir), now_ms())?;
+        let scratch = Scratch::create(flags.tmp_dir.as_deref(), now_ms())?;
         let importer =
             Importer::open(&bucket, Arc::new(OsFiles), target.clone(), now_ms, tell).await?;
         Ok::<_, StorageError>((importer, scratch))
@@ -165,12 +158,12 @@ pub(super) fn run(arguments: &ArgMatches, now_ms: fn() -> i64) -> Result<(), Cli
 }
 
 fn scope_of<'a>(
-    arguments: &'a ArgMatches,
+    flags: &'a BackfillFlags,
     tenant: &TenantName,
     replaced: Option<Replaced>,
 ) -> Result<Option<Scope<'a>>, CliError> {
     let Replaced { metrics, start_ms, end_ms } = match replaced {
-        None if arguments.get_flag("replace") => {
+        None if flags.correction.replace => {
             return Err(unchanged("the node has not said what it would replace"));
         }
         None => return Ok(None),
@@ -179,28 +172,38 @@ fn scope_of<'a>(
     };
     let selectors =
         vec![format!("{{__name__=~{}}}", notation::quoted(&notation::any_metric(&metrics)))];
-    Ok(Some(Scope { arguments, tenant: tenant.clone(), selectors, times: start_ms..end_ms }))
+    Ok(Some(Scope {
+        node: &flags.node,
+        bucket: &flags.bucket,
+        tmp_dir: flags.tmp_dir.as_deref(),
+        flags: &flags.correction,
+        tenant: tenant.clone(),
+        selectors,
+        times: start_ms..end_ms,
+    }))
 }
 
-fn backfill_of(arguments: &ArgMatches, now_ms: i64) -> Result<Backfill, CliError> {
-    let mut parameters = Vec::new();
-    for name in ["tenant", "namespace", "group", "rule"] {
-        match arguments.get_one::<String>(name) {
+fn backfill_of(flags: &BackfillFlags, now_ms: i64) -> Result<Backfill, CliError> {
+    let mut parameters = vec![("tenant", flags.tenant.clone())];
+    for (name, value) in
+        [("namespace", &flags.namespace), ("group", &flags.group), ("rule", &flags.rule)]
+    {
+        match value {
             // An unset variable of a script must not widen the backfill.
             Some(value) if value.is_empty() => {
                 return Err(CliError::Usage(format!("--{name} is empty")));
             }
-            value => parameters.extend(value.map(|value| (name, value.clone()))),
+            value => parameters.extend(value.clone().map(|value| (name, value))),
         }
     }
-    parameters.extend(arguments.get_flag("replace").then(|| ("replace", "true".to_owned())));
-    for name in ["start", "end"] {
-        parameters.extend(time_ms(arguments, name, now_ms)?.map(|ms| (name, seconds(ms))));
+    parameters.extend(flags.correction.replace.then(|| ("replace", "true".to_owned())));
+    for (name, text) in [("start", Some(&*flags.start)), ("end", flags.end.as_deref())] {
+        parameters.extend(time_ms(name, text, now_ms)?.map(|ms| (name, seconds(ms))));
     }
     Ok(Backfill {
         parameters,
-        has_exact_labels: arguments.get_flag("exact-labels"),
-        allows_missing: arguments.get_flag("allow-missing-data"),
+        has_exact_labels: flags.exact_labels,
+        allows_missing: flags.allow_missing_data,
         revision: None,
     })
 }
@@ -307,7 +310,7 @@ struct Uploads<'u> {
 }
 
 struct Terminal<'t, 'u> {
-    arguments: &'t ArgMatches,
+    node: &'t NodeFlags,
     uploads: Option<Uploads<'u>>,
     bar: Bar,
 }
@@ -315,7 +318,7 @@ struct Terminal<'t, 'u> {
 impl Surroundings for Terminal<'_, '_> {
     fn ask(&mut self, request: &Request<'_>) -> Result<(u16, Vec<u8>), String> {
         let new = if request.is_post { Question::post } else { Question::get };
-        let question = new(self.arguments, &Vec::from_iter(request.path.split('/')));
+        let question = new(self.node, &Vec::from_iter(request.path.split('/')));
         let question = request.parameters.iter().fold(question, |question, (name, value)| {
             question.map(|question| question.with(name, value))
         });

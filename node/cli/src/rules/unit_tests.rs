@@ -2,63 +2,57 @@
 
 use std::path::{Path, PathBuf};
 
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::Args;
 use config::{matching_in, rfc3339_ms};
 use proto::matcher::Replacement;
 use rules::UnknownKeys;
 use rules::unit_tests::{RunOptions, Test, TestFile};
 
 use super::junit::{Case, Report, Suite};
-use super::{DELAYED_NAME_REMOVAL, features, groups_of, report, text_of};
+use super::{DELAYED_NAME_REMOVAL, SyntaxFlags, groups_of, report, text_of};
 use crate::{CliError, print};
 
-pub(super) fn command() -> Command {
-    let switch = |name: &'static str| Arg::new(name).long(name).action(ArgAction::SetTrue);
-    Command::new("test")
-        .about("Run unit tests of rules")
-        .arg(
-            Arg::new("run")
-                .long("run")
-                .value_name("REGEX")
-                .action(ArgAction::Append)
-                .help("Run only the tests whose names match; may be repeated"),
-        )
-        .arg(
-            Arg::new("junit")
-                .long("junit")
-                .value_name("FILE")
-                .value_parser(value_parser!(PathBuf))
-                .help("Write a JUnit XML report to this file; overwrites only XML files"),
-        )
-        .arg(switch("debug").help("Print each sample of the input and of the rules"))
-        .arg(switch("diff").help("Accepted for promtool compatibility; has no effect"))
-        .after_long_help(
-            "Example:\n  granary rules test tests/*.yml\n\nExit status 1: a test failed.",
-        )
+/// Run unit tests of rules
+#[derive(Args)]
+#[command(after_long_help = "\
+    Example:\n  granary rules test tests/*.yml\n\nExit status 1: a test failed.")]
+pub(crate) struct TestFlags {
+    /// Run only the tests whose names match; may be repeated
+    #[arg(long, value_name = "REGEX")]
+    run: Vec<String>,
+    /// Write a JUnit XML report to this file; overwrites only XML files
+    #[arg(long, value_name = "FILE")]
+    junit: Option<PathBuf>,
+    /// Print each sample of the input and of the rules
+    #[arg(long)]
+    debug: bool,
+    /// Accepted for promtool compatibility; has no effect
+    #[arg(long = "diff")]
+    _diff: bool,
+    /// Test files in promtool's format
+    #[arg(value_name = "FILE", required = true)]
+    files: Vec<PathBuf>,
+    #[command(flatten)]
+    syntax: SyntaxFlags,
 }
 
-pub(super) fn run(
-    files: &[&PathBuf],
-    arguments: &ArgMatches,
-    unknown: UnknownKeys,
-) -> Result<u8, CliError> {
-    let patterns = arguments.get_many::<String>("run").into_iter().flatten();
-    let pattern = Vec::from_iter(patterns.map(String::as_str)).join("|");
+pub(super) fn run(flags: &TestFlags) -> Result<u8, CliError> {
+    flags.syntax.warn_of_unknown_features();
+    let pattern = flags.run.join("|");
     let mut names = Replacement::anywhere(&pattern, "")
         .map_err(|error| CliError::Usage(format!("--run: {error}")))?;
     let debug: fn(&str) = |line| eprintln!("  DEBUG: {line}");
     let options = RunOptions {
         start_ms: 0,
-        delayed_name_removal: features(arguments).any(|name| name == DELAYED_NAME_REMOVAL),
-        debug: arguments.get_flag("debug").then_some(debug),
+        delayed_name_removal: flags.syntax.features.iter().any(|name| name == DELAYED_NAME_REMOVAL),
+        debug: flags.debug.then_some(debug),
     };
-    let junit = arguments.get_one::<PathBuf>("junit").map(|path| Report::create(path));
-    let junit = junit.transpose()?;
+    let junit = flags.junit.as_deref().map(Report::create).transpose()?;
     let mut has_failed = false;
     let mut suites = Vec::new();
-    for path in files {
+    for path in &flags.files {
         print(&format!("Testing {}\n", path.display()))?;
-        let cases = run_file(path, unknown, &mut names, options);
+        let cases = run_file(path, flags.syntax.unknown_keys(), &mut names, options);
         let outcome = cases.as_ref().map_err(Clone::clone).and_then(|cases| outcome_of(cases));
         has_failed |= outcome.is_err();
         report(outcome)?;

@@ -2,23 +2,39 @@
 
 use api::responses::status::NodeStatus;
 use api::responses::tenants::{DeletionRow, TenantData, TenantOnNode};
-use clap::ArgMatches;
-use proto::TenantName;
+use clap::Args;
 use query::functions::rfc3339;
 
 use crate::CliError;
 use crate::admin::Question;
+use crate::arguments::{AdminFlags, example};
 use crate::cluster::is_confirmed;
 use crate::grid::printable;
 
 const FOREIGN: &str = "remove them, or hand over those of all tenants with `granary bucket own`";
 
-pub(super) fn delete(arguments: &ArgMatches, tenant: &TenantName) -> Result<String, CliError> {
+/// Permanently delete all data of a tenant from the nodes and the bucket
+#[derive(Args)]
+#[command(after_long_help = example("  granary tenant delete team-a"))]
+pub(crate) struct DeleteTenantFlags {
+    #[command(flatten)]
+    admin: AdminFlags,
+    /// Name of the tenant
+    tenant: String,
+    /// Skip confirmation
+    #[arg(long)]
+    yes: bool,
+    /// Delete even if no samples are found
+    #[arg(long)]
+    allow_empty: bool,
+}
+
+pub(super) fn delete(flags: &DeleteTenantFlags) -> Result<String, CliError> {
+    let (admin, tenant) = (&flags.admin, super::tenant_of(&flags.tenant)?);
     let path = ["tenants", tenant.as_str(), "delete"];
-    let found: TenantData =
-        Question::post(arguments, &path)?.with("dry_run", "true").answer_of()?;
+    let found: TenantData = Question::post(admin, &path)?.with("dry_run", "true").answer_of()?;
     let has_none = found.nodes.is_empty() && found.blocks + found.foreign_blocks == 0;
-    if has_none && found.nodes_away.is_empty() && !arguments.get_flag("allow-empty") {
+    if has_none && found.nodes_away.is_empty() && !flags.allow_empty {
         let text = format!(
             "no samples of {tenant} were found: see `granary tenant ls`. --allow-empty deletes its \
              rules and damaged blocks"
@@ -26,14 +42,14 @@ pub(super) fn delete(arguments: &ArgMatches, tenant: &TenantName) -> Result<Stri
         return Err(CliError::Failed(text));
     }
     eprint!("{}", warning(&found));
-    let status = Question::get(arguments, &["status"])?.answer_of::<NodeStatus>();
+    let status = Question::get(admin, &["status"])?.answer_of::<NodeStatus>();
     if status.is_ok_and(|status| !status.endpoints.is_empty()) {
         eprintln!("Its series in other stores (--endpoint) stay, and are hidden only meanwhile.");
     }
-    if !arguments.get_flag("yes") && !is_confirmed()? {
+    if !flags.yes && !is_confirmed()? {
         return Err(CliError::Failed("nothing was deleted; --yes skips the question".to_owned()));
     }
-    Question::post(arguments, &path)?.ask(|found: &TenantData| {
+    Question::post(admin, &path)?.ask(admin.output, |found: &TenantData| {
         let tenant = printable(&found.tenant);
         format!("tenant {tenant} is being deleted: `granary tenant ls` shows what is left\n")
     })

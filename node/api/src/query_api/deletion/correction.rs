@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 use super::{Call, ID_HEADER};
 use crate::query_api::params::{invalid, parse_filters};
 use crate::query_api::reply::{ApiError, found};
+use crate::responses::deletions::{BegunCorrection, CorrectionCounts};
 use env::server::guard::caller_of;
 
 const LIST_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -70,7 +71,7 @@ impl Call<'_> {
             return Err(invalid("match[]", "there are too many matchers for one correction"));
         }
         let id = staging.staged_revision().unwrap_or_default().to_owned();
-        let began = json!({ "revision": id, "began_ms": staging.created_ms });
+        let began = BegunCorrection { revision: id, began_ms: staging.created_ms };
         self.propose(DeletionChange::Request(Box::new(staging))).await?;
         found(&began, BTreeSet::new())
     }
@@ -132,8 +133,7 @@ impl Call<'_> {
             )));
         }
         let cutoff_ms = cutoff_ms(&self.edge.cluster.state(), replacing);
-        let counts =
-            json!({ "series_before": before, "series_after": after, "cutoff_ms": cutoff_ms });
+        let counts = CorrectionCounts { series_before: before, series_after: after, cutoff_ms };
         found(&counts, BTreeSet::new())
     }
 

@@ -11,12 +11,11 @@ use proto::{Labels, MatchOp, Matcher, TenantName};
 use read::names::{Found, Selectors};
 use read::sources::TimeRange;
 use read::{LabelRules, RunningQuery, selectors_of};
-use serde_json::{Value, json};
 use tenants::stored_group::unpack;
 
-use crate::query_api::labels::LabelObject;
 use crate::query_api::params::invalid;
 use crate::query_api::reply::{ApiError, json_body, written};
+use crate::responses::deletions::{DeletionPreview, ReadingRule, pairs_of};
 
 const EXAMPLES_MAX: usize = 10;
 const RULES_MAX: usize = 100;
@@ -94,12 +93,12 @@ pub(super) async fn of(
     let active =
         running.encode_label_sets(selectors, recent, |found| Ok(found.items.count())).await?;
     let mut preview = outline(deletion, times);
-    preview["series"] = series.len().into();
-    preview["active_series"] = active.into();
-    preview["examples"] = json!(Vec::from_iter(series.iter().take(EXAMPLES_MAX).map(LabelObject)));
+    preview.series = Some(series.len());
+    preview.active_series = Some(active);
+    preview.examples = series.iter().take(EXAMPLES_MAX).map(pairs_of).collect();
     let tenant = deletion.tenant.clone();
     let rules = running.compute(move || rules_reading(&state, &tenant, &series, false));
-    preview["rules"] = rules.await?;
+    preview.rules = rules.await?;
     Ok(json_body(written(&preview, warnings)?.of_query(running.slot())))
 }
 
@@ -114,30 +113,32 @@ pub(super) async fn of_metrics(
     let Found { items: names, warnings } =
         running.label_values(METRIC_NAME, selectors, times).await?;
     let mut preview = outline(deletion, times);
-    preview["metrics"] = json!(Vec::from_iter(names.iter().take(EXAMPLES_MAX)));
+    preview.metrics = names.iter().take(EXAMPLES_MAX).cloned().collect();
     let metrics =
         names.iter().filter_map(|name| Labels::from_pairs([(METRIC_NAME, name.as_str())]).ok());
     let metrics = Vec::from_iter(metrics);
     let tenant = deletion.tenant.clone();
-    preview["rules"] =
-        running.compute(move || rules_reading(&state, &tenant, &metrics, true)).await?;
+    preview.rules = running.compute(move || rules_reading(&state, &tenant, &metrics, true)).await?;
     Ok(json_body(written(&preview, warnings)?.of_query(running.slot())))
 }
 
-fn outline(deletion: &SeriesDeletion, times: TimeRange) -> Value {
-    json!({
-        "tenant": deletion.tenant,
-        "start_ms": Some(times.start_ms).filter(|start_ms| *start_ms > i64::MIN),
-        "end_ms": times.end_ms,
-        "final_ms": deletion.final_ms,
-        "series": null,
-        "active_series": null,
-        "examples": [],
-    })
+fn outline(deletion: &SeriesDeletion, times: TimeRange) -> DeletionPreview {
+    DeletionPreview {
+        tenant: deletion.tenant.clone(),
+        start_ms: Some(times.start_ms).filter(|start_ms| *start_ms > i64::MIN),
+        end_ms: times.end_ms,
+        final_ms: deletion.final_ms,
+        ..DeletionPreview::default()
+    }
 }
 
 /// With `by_name`, the other labels of the series are unknown.
-fn rules_reading(state: &ClusterState, tenant: &str, series: &[Labels], by_name: bool) -> Value {
+fn rules_reading(
+    state: &ClusterState,
+    tenant: &str,
+    series: &[Labels],
+    by_name: bool,
+) -> Vec<ReadingRule> {
     let mut by_metric: BTreeMap<&str, Vec<&Labels>> = BTreeMap::new();
     series
         .iter()
@@ -160,13 +161,12 @@ fn rules_reading(state: &ClusterState, tenant: &str, series: &[Labels], by_name:
             if rules.len() < RULES_MAX
                 && selectors_of(&rule.expr).iter().flatten().any(selects_some)
             {
-                rules.push(
-                    json!({"namespace": key.namespace, "group": key.name, "name": rule.name}),
-                );
+                let (namespace, group) = (key.namespace.clone(), key.name.clone());
+                rules.push(ReadingRule { namespace, group, name: rule.name });
             }
         }
     }
-    rules.into()
+    rules
 }
 
 #[cfg(test)]

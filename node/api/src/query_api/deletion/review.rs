@@ -11,11 +11,10 @@ use query::Columns;
 use read::export::{Export, ExportRequest};
 use read::sources::TimeRange;
 use read::{ReadError, ReaderKind, Staged};
-use serde_json::json;
 
 use super::Call;
-use crate::query_api::labels::LabelObject;
 use crate::query_api::reply::{ApiError, found};
+use crate::responses::deletions::{CorrectionGaps, pairs_of};
 
 /// The times of a series' samples, and whether each is a stale marker.
 type Times = [(i64, bool)];
@@ -100,20 +99,20 @@ impl Review {
         self,
         mut old: BTreeMap<Labels, Vec<Stretch>>,
         new: &Export,
-    ) -> Result<serde_json::Value, ReadError> {
+    ) -> Result<CorrectionGaps, ReadError> {
         let mut markers = Vec::new();
         let mut holes = Vec::new();
         each_series(new, |labels, new| {
             let old = old.remove(&labels).unwrap_or_default();
             let times_ms = self.markers(&old, new);
-            markers.extend((!times_ms.is_empty()).then(|| json!([LabelObject(&labels), times_ms])));
-            holes.extend(self.hole_ms(&old, new).map(|ms| json!([LabelObject(&labels), ms])));
+            markers.extend((!times_ms.is_empty()).then(|| (pairs_of(&labels), times_ms.clone())));
+            holes.extend(self.hole_ms(&old, new).map(|ms| (pairs_of(&labels), ms)));
             size_of_val(times_ms.as_slice())
         })?;
         for (labels, old) in &old {
-            holes.extend(self.hole_ms(old, &[]).map(|ms| json!([LabelObject(labels), ms])));
+            holes.extend(self.hole_ms(old, &[]).map(|ms| (pairs_of(labels), ms)));
         }
-        Ok(json!({ "markers": markers, "holes": holes }))
+        Ok(CorrectionGaps { markers, holes })
     }
 
     fn is_corrected(self, time_ms: i64) -> bool {

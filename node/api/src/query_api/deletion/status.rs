@@ -3,29 +3,33 @@
 use cluster::ClusterState;
 use cluster::state::{Correction, DeletionPhase, SeriesDeletion};
 use proto::NodeId;
-use serde_json::{Value, json};
 
 use crate::admin::AdminEdge;
+use crate::responses::deletions::{CorrectionStep, SeriesDeletionRow};
 
-pub(super) fn row_of(deletion: &SeriesDeletion, state: &ClusterState, edge: &AdminEdge) -> Value {
+pub(super) fn row_of(
+    deletion: &SeriesDeletion,
+    state: &ClusterState,
+    edge: &AdminEdge,
+) -> SeriesDeletionRow {
     let is_erasing = deletion.phase == DeletionPhase::Erasing;
-    json!({
-        "request_id": deletion.id,
-        "tenant": deletion.tenant,
-        "selectors": deletion.selectors,
-        "start_ms": Some(deletion.start_ms).filter(|start_ms| *start_ms > i64::MIN),
-        "end_ms": deletion.end_ms,
-        "user": deletion.user,
-        "created_ms": deletion.created_ms,
-        "final_ms": deletion.final_ms,
-        "state": deletion.phase,
-        "correction": deletion.correction.as_ref().map(|part| match part {
-            Correction::Staging(_) => "staging",
-            Correction::Replacing => "replacing",
-            _ => "withdrawing",
+    SeriesDeletionRow {
+        request_id: deletion.id.clone(),
+        tenant: deletion.tenant.clone(),
+        selectors: deletion.selectors.clone(),
+        start_ms: Some(deletion.start_ms).filter(|start_ms| *start_ms > i64::MIN),
+        end_ms: deletion.end_ms,
+        user: deletion.user.clone(),
+        created_ms: deletion.created_ms,
+        final_ms: deletion.final_ms,
+        state: deletion.phase,
+        correction: deletion.correction.as_ref().map(|part| match part {
+            Correction::Staging(_) => CorrectionStep::Staging,
+            Correction::Replacing => CorrectionStep::Replacing,
+            _ => CorrectionStep::Withdrawing,
         }),
-        "waits_for": if is_erasing { waits_for(deletion, state, edge) } else { Vec::new() },
-    })
+        waits_for: if is_erasing { waits_for(deletion, state, edge) } else { Vec::new() },
+    }
 }
 
 fn waits_for(deletion: &SeriesDeletion, state: &ClusterState, edge: &AdminEdge) -> Vec<String> {

@@ -247,11 +247,11 @@ fn mixed(value: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::query::options::{Parsed, parse};
+    use clap::Parser;
 
     fn data() -> Data {
         let args = ["--pods=10", "--wide-series=700", "--minutes=30", "--wide-minutes=5"];
-        let Parsed::Run(options) = parse(args.map(str::to_owned)) else { panic!("valid flags") };
+        let options = QueryOptions::parse_from(["query"].into_iter().chain(args));
         Data::new(&options, 1_700_000_012_345)
     }
 

@@ -2,14 +2,15 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Command, FromArgMatches};
+use clap::Parser;
 use client::remote_write::TENANT_HEADER;
 
 use crate::bench::Output;
 
-/// What to load and to ask.
-#[derive(Args, Clone, Debug)]
-pub(super) struct QueryOptions {
+/// Run queries against a Prometheus HTTP API and report their cost
+#[derive(Clone, Debug, Parser)]
+#[command(after_help = AFTER_HELP)]
+pub(crate) struct QueryOptions {
     /// Server whose /api/v1/query and /api/v1/query_range are queried.
     #[arg(long, default_value = "http://127.0.0.1:10902", value_name = "URL")]
     pub url: String,
@@ -67,30 +68,7 @@ pub(super) struct QueryOptions {
     pub compare: Vec<PathBuf>,
 }
 
-/// What the arguments ask for.
-pub(super) enum Parsed {
-    /// To run.
-    Run(Box<QueryOptions>),
-    /// Help, or what is wrong with a flag.
-    Say(clap::Error),
-}
-
 const AFTER_HELP: &str = "\
 Examples:
   granary bench query --load=http://127.0.0.1:19291/api/v1/receive --server-pid=$(pidof granary)
   granary bench query --compare granary.json prometheus.json";
-
-/// Reads the arguments that follow `granary bench query`.
-pub(super) fn parse(args: impl IntoIterator<Item = String>) -> Parsed {
-    let command = Command::new("granary bench query").no_binary_name(true);
-    // Set the texts last, as `augment_args` takes the doc comment of the options for the help.
-    let options = QueryOptions::augment_args(command)
-        .about("Write generated series to a server, query it and measure")
-        .after_help(AFTER_HELP)
-        .try_get_matches_from(args)
-        .and_then(|matches| QueryOptions::from_arg_matches(&matches));
-    match options {
-        Ok(options) => Parsed::Run(Box::new(options)),
-        Err(error) => Parsed::Say(error),
-    }
-}

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 
 use super::data::Data;
-use super::options::{Parsed, parse};
+use super::options::QueryOptions;
 use super::set::queries;
+use clap::Parser;
 use query::{Engine, QueryTimes};
 
 #[test]
 fn every_query_is_valid_and_has_a_name_of_its_own() {
-    let Parsed::Run(options) = parse([]) else { panic!("no flags are valid flags") };
+    let options = QueryOptions::parse_from(["query"]);
     let all = queries(&Data::new(&options, 1_700_000_000_000));
     let names: BTreeSet<&str> = all.iter().map(|query| query.name.as_str()).collect();
     assert_eq!(names.len(), all.len());

@@ -1,12 +1,12 @@
 //! Names, rings, ports and flags of the plan.
 
-use super::super::options::{Parsed, parse};
+use super::super::options::parse;
 use super::*;
 
 fn plan(args: &[&str]) -> Result<Plan, DemoError> {
     match parse(args.iter().map(|a| (*a).to_owned())) {
-        Parsed::Run(options) => Plan::make(&options, Path::new("/data")),
-        Parsed::Say(error) => panic!("{error}"),
+        Ok(options) => Plan::make(&options, Path::new("/data")),
+        Err(error) => panic!("{error}"),
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::super::options::{Parsed, parse};
+use super::super::options::parse;
 use super::*;
 use crate::tests::decode;
 
 fn targets_of(args: &[&str]) -> Vec<Target> {
     match parse(args.iter().map(|a| (*a).to_owned())) {
-        Parsed::Run(options) => targets(&options),
-        Parsed::Say(error) => panic!("{error}"),
+        Ok(options) => targets(&options),
+        Err(error) => panic!("{error}"),
     }
 }
 

@@ -3,23 +3,35 @@
 use std::time::Duration;
 
 use api::responses::bucket::{DueJob, JobPlan, ListRequested};
-use clap::ArgMatches;
+use clap::Args;
 use query::functions::rfc3339;
 
-use super::CliError;
-use super::admin::Question;
-use super::grid::{Grid, printable};
+use crate::CliError;
+use crate::admin::Question;
+use crate::arguments::{AdminFlags, example};
+use crate::grid::{Grid, printable};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-pub(super) fn text_of(arguments: &ArgMatches) -> Result<String, CliError> {
-    let question = Question::get(arguments, &["bucket", "plan"])?;
-    if arguments.get_flag("now") {
-        let asked: ListRequested =
-            Question::post(arguments, &["bucket", "compact"])?.answer_of()?;
+/// Show pending compaction jobs, and blocks that compaction could not read
+#[derive(Args)]
+#[command(after_long_help = example("  granary bucket compact --now"))]
+pub(crate) struct CompactFlags {
+    #[command(flatten)]
+    admin: AdminFlags,
+    /// List the bucket now, and wait until no compaction job is pending
+    #[arg(long)]
+    now: bool,
+}
+
+pub(super) fn text_of(flags: &CompactFlags) -> Result<String, CliError> {
+    let admin = &flags.admin;
+    let question = Question::get(admin, &["bucket", "plan"])?;
+    if flags.now {
+        let asked: ListRequested = Question::post(admin, &["bucket", "compact"])?.answer_of()?;
         wait(&question, asked.since_ms.unwrap_or(0))?;
     }
-    question.ask(text)
+    question.ask(admin.output, text)
 }
 
 /// Waits until a list that began after the question leaves nothing to do.
