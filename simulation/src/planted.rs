@@ -43,9 +43,10 @@ const fn bug(
 
 /// All planted bugs.
 static BUGS: LazyLock<Vec<Bug>> = LazyLock::new(|| {
-    use bugs::{pairs, reads, restores, rules, spills, zones};
+    use bugs::{compaction, pairs, reads, restores, rules, spills, zones};
     [
         &bugs::BUGS[..],
+        &compaction::BUGS,
         &rules::BUGS,
         &restores::BUGS,
         &zones::BUGS,

@@ -11,18 +11,20 @@ use prometheus_client::encoding::text::encode;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::{Metric, Registry, Unit};
+use prometheus_client::metrics::histogram::Histogram;
+use prometheus_client::registry::Registry;
 use proto::TenantName;
 use storage::objstore::CountedRequest;
 use tokio::time::Instant;
 
 use crate::tracking::Tracker;
 use activity::Activity;
+use kinds::{bytes, plain, query_seconds, seconds, whole_seconds};
 use labeled::{Claim, Labeled};
 use tenants::LimitsOf;
 
 mod activity;
+mod kinds;
 mod labeled;
 mod labels;
 pub mod placement;
@@ -371,49 +373,6 @@ metrics! {
     process_max_fds: Gauge = plain("process_max_fds", "Limit on open file descriptors");
     process_threads: Gauge = plain("process_threads", "Threads");
     process_start_time: Gauge = whole_seconds("process_start_time", "Start, in Unix time");
-}
-
-fn plain<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
-    let metric = M::default();
-    registry.register(name, help, metric.clone());
-    metric
-}
-
-/// The page appends the unit to the name.
-fn bytes<M: Metric + Clone + Default>(registry: &mut Registry, name: &str, help: &str) -> M {
-    let metric = M::default();
-    registry.register_with_unit(name, help, Unit::Bytes, metric.clone());
-    metric
-}
-
-/// The page appends the unit to the name.
-fn whole_seconds<M: Metric + Clone + Default>(
-    registry: &mut Registry,
-    name: &str,
-    help: &str,
-) -> M {
-    let metric = M::default();
-    registry.register_with_unit(name, help, Unit::Seconds, metric.clone());
-    metric
-}
-
-/// Buckets from 0.5 ms to 16 s.
-fn seconds(registry: &mut Registry, name: &str, help: &str) -> Histogram {
-    let histogram = Histogram::new(exponential_buckets(0.0005, 2.0, 16));
-    registry.register_with_unit(name, help, Unit::Seconds, histogram.clone());
-    histogram
-}
-
-/// Buckets from 1 ms to 262 s.
-fn query_seconds(
-    registry: &mut Registry,
-    name: &str,
-    help: &str,
-) -> Family<HandlerLabels, Histogram, fn() -> Histogram> {
-    let new: fn() -> Histogram = || Histogram::new(exponential_buckets(0.001, 2.0, 19));
-    let family = Family::new_with_constructor(new);
-    registry.register_with_unit(name, help, Unit::Seconds, family.clone());
-    family
 }
 
 impl Metrics {

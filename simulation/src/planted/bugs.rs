@@ -2,6 +2,7 @@
 
 use super::{Bug, bug};
 
+pub mod compaction;
 pub mod pairs;
 pub mod reads;
 pub mod restores;
@@ -13,7 +14,7 @@ pub mod zones;
 /// I2 for single samples, I6 for results of PromQL and I30 for those over deltas. If a bug takes
 /// acknowledged samples from disks, it breaks I1, and also I19, which states the same for the time
 /// when a replica is removed.
-pub const BUGS: [Bug; 69] = [
+pub const BUGS: [Bug; 61] = [
     bug(
         "M1",
         "ack-after-one-copy",
@@ -386,62 +387,6 @@ pub const BUGS: [Bug; 69] = [
         "a share of a limit is handed out while the node that had it has a lease",
         &["I33"],
         "both nodes use it, and a tenant gets more than its limit",
-    ),
-    bug(
-        "G40",
-        "twins-replace-each-other",
-        "of two results with the same sources, each replaces the other",
-        &["I22"],
-        "both are marked, and no other block has their samples",
-    ),
-    bug(
-        "G41",
-        "name-unread-source",
-        "a result names a source although reading it failed",
-        &["I13", "I24"],
-        "the result lacks samples of its sources",
-    ),
-    bug(
-        "G42",
-        "mark-before-read-back",
-        "sources are marked before their result is read back",
-        &["I22"],
-        "only a damaged block has the samples of marked ones",
-    ),
-    bug(
-        "G43",
-        "downsampled-replaces-raw",
-        "a downsampled block replaces the raw one",
-        &["I22"],
-        "raw samples go within their retention",
-    ),
-    bug(
-        "G44",
-        "delete-without-second-look",
-        "marked blocks are deleted without a second look at their result",
-        &["I22"],
-        "only a damaged block has the samples of deleted ones",
-    ),
-    bug(
-        "G45",
-        "counter-without-last-value",
-        "the counter of a downsampled chunk lacks the last raw value",
-        &["I24"],
-        "readers see a reset between two chunks",
-    ),
-    bug(
-        "G46",
-        "expire-before-downsampling",
-        "raw blocks expire before they are downsampled",
-        &["I22"],
-        "samples go that a coarser resolution must keep",
-    ),
-    bug(
-        "G47",
-        "upload-expired-block",
-        "a local block that has expired in the bucket is uploaded again",
-        &["I22"],
-        "what was deleted comes back",
     ),
     bug(
         "G62",

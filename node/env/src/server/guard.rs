@@ -6,12 +6,11 @@ use std::sync::{Arc, OnceLock};
 use actix_web::body::{BoxBody, EitherBody, MessageBody};
 use actix_web::dev::{ServiceRequest, ServiceResponse};
 use actix_web::http::header::{
-    AUTHORIZATION, CACHE_CONTROL, COOKIE, HOST, HeaderMap, HeaderValue, ORIGIN, RETRY_AFTER,
-    WWW_AUTHENTICATE,
+    AUTHORIZATION, CACHE_CONTROL, COOKIE, HOST, HeaderMap, HeaderValue, ORIGIN,
 };
 use actix_web::http::{Method, StatusCode};
 use actix_web::middleware::Next;
-use actix_web::{Error, HttpMessage, HttpRequest, HttpResponse};
+use actix_web::{Error, HttpMessage, HttpRequest};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use cluster::{Cluster, WallClock};
@@ -19,116 +18,26 @@ use journal::Blocking;
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use rustls::pki_types::CertificateDer;
-use serde_json::json;
 use telemetry::metrics::Metrics;
 use tenants::identity::Identity;
 use tenants::issuers::TokenError;
 use tenants::issuers::login::SESSION_CREDENTIAL;
 use tenants::label_policy::{LabelPolicy, POLICY_HEADER};
-use tenants::users::{Busy, Caller, Credentials, Users};
+use tenants::users::{Caller, Credentials, Users};
 use tokio::time::{Duration, Instant};
 
 use super::access::{Access, Wanted, decide, nobody};
-use super::endpoints::{
-    Need, applies_selectors, ignores_named_tenants, is_routed, not_found, write_refusal,
-};
+use super::endpoints::{Need, applies_selectors, ignores_named_tenants, is_routed, not_found};
+
+mod refusal;
+
+pub use refusal::Refusal;
 
 pub const SESSION_COOKIE: &str = "granary_session";
 /// Grafana forwards the ID token of its user in this header, beside the access token.
 pub const ID_TOKEN_HEADER: &str = "x-id-token";
-/// The web UI sets this header. It offers its own login, so browsers must not ask for a password.
-const UI_HEADER: &str = "x-granary-ui";
 /// Least time between two log lines about failed logins.
 const TELL_EVERY: Duration = Duration::from_secs(60);
-
-/// Why a request is refused before anything looks at it.
-#[derive(Debug, thiserror::Error)]
-pub enum Refusal {
-    #[error("credentials are missing or wrong")]
-    Unknown,
-    #[error(transparent)]
-    Token(TokenError),
-    #[error("the header X-Prom-Label-Policy is invalid: {0}")]
-    Policy(String),
-    #[error(
-        "the request has an ID token in X-ID-Token and a second identity: remove the password, \
-         token or client certificate from Grafana's data source, or turn off its Forward OAuth \
-         identity"
-    )]
-    TwoIdentities,
-    #[error(
-        "the request has an ID token in X-ID-Token, but no issuer of this node's --http.config \
-         accepts people: add one, or turn off Forward OAuth identity in Grafana's data source"
-    )]
-    UncheckedIdToken,
-    #[error(
-        "this endpoint is about the whole cluster: remove the tenant header and the parameter \
-         tenant from the request"
-    )]
-    NamedTenant,
-    #[error("user {0} may not {1}")]
-    Forbidden(String, &'static str),
-    #[error("pages of other sites may not change anything here")]
-    OtherSite,
-    #[error(
-        "this node does not know the host {0:?}: use localhost or an IP address, or allow all names \
-         with --http.anonymous"
-    )]
-    Host(String),
-    #[error(transparent)]
-    Busy(#[from] Busy),
-}
-
-impl Refusal {
-    pub fn status(&self) -> u16 {
-        match self {
-            Refusal::Policy(_) | Refusal::TwoIdentities => 400,
-            Refusal::Unknown
-            | Refusal::UncheckedIdToken
-            | Refusal::Token(TokenError::Invalid(_) | TokenError::Outdated(_)) => 401,
-            Refusal::Forbidden(..)
-            | Refusal::NamedTenant
-            | Refusal::Token(TokenError::Forbidden(_))
-            | Refusal::OtherSite
-            | Refusal::Host(_) => 403,
-            Refusal::Busy(_) | Refusal::Token(TokenError::Unavailable(_)) => 503,
-        }
-    }
-
-    fn response(&self, request: &HttpRequest, need: Need, users: &Users) -> HttpResponse {
-        let status = StatusCode::from_u16(self.status()).expect("a known status");
-        let mut response = HttpResponse::build(status);
-        let mut body = json!({"status": "error"});
-        body["errorType"] = match status {
-            StatusCode::BAD_REQUEST => "bad_data",
-            StatusCode::UNAUTHORIZED => "unauthorized",
-            StatusCode::FORBIDDEN => "forbidden",
-            _ => "unavailable",
-        }
-        .into();
-        if status == StatusCode::UNAUTHORIZED {
-            let issuers = users.issuers();
-            let login = issuers.login().filter(|_| request.headers().contains_key(UI_HEADER));
-            // With `Basic`, browsers ask for name and password.
-            let scheme = if login.is_some() { "Bearer" } else { "Basic" };
-            response.insert_header((WWW_AUTHENTICATE, format!("{scheme} realm=\"granary\"")));
-            if let Some(login) = login {
-                body["login"] =
-                    json!({"url": login.url("login"), "password": users.has_passwords()});
-            }
-        } else if status == StatusCode::SERVICE_UNAVAILABLE {
-            response.insert_header((RETRY_AFTER, "1"));
-        }
-        let error = self.to_string();
-        match need {
-            Need::Write => write_refusal(request, response.finish(), &error),
-            _ => {
-                body["error"] = error.into();
-                response.json(body)
-            }
-        }
-    }
-}
 
 /// The certificate that a client showed, as the server notes it for each connection.
 #[derive(Clone, Debug)]
