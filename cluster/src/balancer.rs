@@ -68,7 +68,6 @@ pub struct Round<'a> {
     pub now_ms: i64,
 }
 
-/// A tenant within a round.
 struct Tenant<'a> {
     name: &'a str,
     placement: Option<&'a Placement>,
@@ -110,7 +109,6 @@ impl Balancer {
     }
 }
 
-/// The round of one hashring.
 struct BalancePlan<'a> {
     round: &'a Round<'a>,
     ring: &'a Hashring,

@@ -25,13 +25,10 @@ pub struct View<'a> {
     pub address: &'a str,
     /// The promise that it had given before this round.
     pub promise: Option<Promise>,
-    /// The cluster that it tries to found.
     pub founding: Option<Founding>,
     /// Answers of the other seeds.
     pub answers: &'a [Discovered],
-    /// Number of seeds.
     pub seeds: usize,
-    /// Whether this node is a seed.
     pub is_seed: bool,
     /// Number of founders (`--cluster.bootstrap-expect`).
     pub expect: Option<usize>,
@@ -46,15 +43,12 @@ pub enum Step {
     Found(BTreeMap<NodeId, String>),
     /// Ask the founders again for their promise.
     Ask,
-    /// Stop founding.
     Abandon,
-    /// Withdraw the promise.
     Release,
     /// Do nothing, for this reason.
     Wait(String),
 }
 
-/// Decides one round.
 pub fn decide(view: &View<'_>) -> Step {
     let member = view.answers.iter().find_map(|a| a.cluster);
     match (&view.founding, &view.promise) {

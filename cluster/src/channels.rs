@@ -32,12 +32,10 @@ pub(crate) struct Channels {
 }
 
 impl Channels {
-    /// An empty pool.
     pub fn new(dial: Arc<dyn Dial>) -> Channels {
         Channels { dial, open: Mutex::default() }
     }
 
-    /// The channel to an address.
     pub fn get(&self, address: &str) -> Result<Channel> {
         let mut open = self.open.lock();
         if let Some((channel, _)) = open.get(address) {

@@ -32,10 +32,8 @@ pub enum ClusterError {
     /// The Raft log failed. The process must end; the next start recovers the log.
     #[error("the Raft log failed: {0}")]
     Journal(#[from] JournalError),
-    /// Raft stopped.
     #[error("Raft stopped: {0}")]
     Raft(String),
 }
 
-/// Result of this crate.
 pub type Result<T> = std::result::Result<T, ClusterError>;

@@ -18,7 +18,6 @@ pub struct MemberFiles {
 }
 
 impl MemberFiles {
-    /// The files of a member.
     pub fn of(&self, node: NodeId) -> &FileHashes {
         self.others.get(&node).unwrap_or(&self.leader)
     }

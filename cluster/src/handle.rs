@@ -116,7 +116,6 @@ impl Cluster {
         self.membership.raft.state()
     }
 
-    /// Changes of the agreed state.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterState>> {
         self.membership.raft.watch()
     }
@@ -137,7 +136,6 @@ impl Cluster {
         self.membership.node_id()
     }
 
-    /// The nodes that vote in Raft.
     pub fn voters(&self) -> std::collections::BTreeSet<NodeId> {
         self.membership.raft.voters().all()
     }
@@ -181,7 +179,6 @@ impl Cluster {
         self.membership.silent_voter()
     }
 
-    /// The position of this node's Raft log.
     pub fn raft_standing(&self) -> LogPosition {
         self.membership.raft.standing()
     }

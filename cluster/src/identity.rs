@@ -45,7 +45,6 @@ const REFUSING_NODE: &str = "x-granary-node";
 /// so that an old copy of the disk does not catch up by restarts.
 const ADVANCE: u64 = 1 << 10;
 
-/// Opens the file and reads the last record.
 fn open_record(files: &dyn Files, data_dir: &Path) -> Result<(SlotFile, Option<Record>)> {
     let path = data_dir.join(FILE_NAME);
     let (file, json) = match SlotFile::open(files, &path, KIND) {
@@ -165,12 +164,10 @@ impl Identity {
         self.first_incarnation
     }
 
-    /// The cluster that the node belongs to.
     pub fn cluster_id(&self) -> Option<ClusterId> {
         self.record.lock().cluster_id
     }
 
-    /// The promise that the node gave.
     pub(crate) fn promise(&self) -> Option<Promise> {
         self.record.lock().promise.clone()
     }

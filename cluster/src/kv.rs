@@ -21,15 +21,11 @@ pub(crate) const KEY_BYTES_MAX: usize = 1024;
 /// Longest value in bytes.
 pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
 
-/// Keys and values.
 pub type Pairs = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// One change of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Sets a key.
     Put(Vec<u8>, Vec<u8>),
-    /// Removes a key.
     Delete(Vec<u8>),
 }
 
@@ -38,7 +34,6 @@ pub enum Op {
 ///
 /// [`flush`]: KeyValue::flush
 pub trait KeyValue: Send + Sync + Debug {
-    /// Value of a key.
     fn get(&self, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
     /// Pairs whose key starts with `prefix`, in key order.
     fn scan_prefix(&self, prefix: &[u8]) -> io::Result<Pairs>;
@@ -47,7 +42,6 @@ pub trait KeyValue: Send + Sync + Debug {
     /// Makes all changes durable.
     fn flush(&self) -> io::Result<()>;
 
-    /// Sets a key.
     fn put(&self, key: &[u8], value: &[u8]) -> io::Result<()> {
         self.apply_batch(vec![Op::Put(key.to_vec(), value.to_vec())])
     }

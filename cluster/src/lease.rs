@@ -124,7 +124,6 @@ impl Lease {
         self.state.lock().time_at(Instant::now())
     }
 
-    /// The live nodes, by the last heartbeat with a lease.
     pub fn live(&self) -> Arc<BTreeSet<NodeId>> {
         self.state.lock().live.clone()
     }

@@ -39,7 +39,6 @@ const ROUNDS_BITS: u32 = 24;
 
 /// Identity, connections, Raft and lease of this node.
 pub struct Membership {
-    /// Settings.
     pub options: ClusterOptions,
     /// Id, incarnation and cluster, on disk.
     pub identity: Arc<Identity>,
@@ -74,7 +73,6 @@ pub struct Membership {
     pub(crate) sightings: Mutex<Sightings>,
     /// Callers that this node asks at the moment, because a call of theirs brought news.
     pub asked: Mutex<BTreeSet<NodeId>>,
-    /// Whether the seeds belong to this node's cluster.
     pub(crate) seed_check: Mutex<SeedCheck>,
 }
 
@@ -172,7 +170,6 @@ impl Membership {
         self.notes.lock().last_round = round;
     }
 
-    /// Advances the node's incarnation.
     pub(crate) async fn advance_incarnation(&self) -> Result<()> {
         self.write_identity(Identity::advance).await
     }
@@ -258,7 +255,6 @@ impl Membership {
         self.random.lock().random()
     }
 
-    /// The wall clock.
     pub(crate) fn wall_ms(&self) -> i64 {
         self.clock.now_ms()
     }

@@ -51,11 +51,9 @@ pub struct ClusterOptions {
     pub ack_copies: Option<u32>,
     /// Shards, if this node is the first of its ring.
     pub shards: u32,
-    /// Roles of the node.
     pub roles: BTreeSet<Role>,
     /// Failure zone; `""` for none.
     pub zone: String,
-    /// Intervals and deadlines.
     pub timings: Timings,
     /// How long samples are kept where.
     pub keeping: Keeping,
@@ -163,11 +161,8 @@ impl Keeping {
 /// Intervals and deadlines. The defaults are the product's; tests scale them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// Interval of Raft's heartbeats.
     pub raft_heartbeat: Duration,
-    /// Shortest election timeout.
     pub election_min: Duration,
-    /// Longest election timeout.
     pub election_max: Duration,
     /// Interval of the leader's heartbeats to every node, which carry leases, liveness and cluster
     /// time.
@@ -183,9 +178,7 @@ pub struct Timings {
     pub replace_after: Duration,
     /// Interval of the rounds of discovery.
     pub discover: Duration,
-    /// Deadline of discovery calls.
     pub discover_deadline: Duration,
-    /// Deadline of a proposal with all its retries.
     pub propose_deadline: Duration,
 }
 
@@ -257,7 +250,6 @@ pub trait Dial: Send + Sync + Debug {
     }
 }
 
-/// The wall clock seam.
 pub trait WallClock: Send + Sync + Debug {
     /// Milliseconds since 1970.
     fn now_ms(&self) -> i64;
@@ -266,7 +258,6 @@ pub trait WallClock: Send + Sync + Debug {
 /// The seams of the cluster part of a node.
 #[derive(Clone)]
 pub struct ClusterDeps {
-    /// The disk.
     pub files: Arc<dyn Files>,
     /// Cache of the applied state.
     pub kv: Arc<dyn KeyValue>,
@@ -275,7 +266,6 @@ pub struct ClusterDeps {
     pub clock: Arc<dyn WallClock>,
     /// Seed of all randomness, a new one at each start (from the OS in production).
     pub seed: u64,
-    /// Runs blocking work.
     pub blocking: Blocking,
 }
 

@@ -25,15 +25,11 @@ use crate::wire::{self, ANYONE, Contact, RPC_BYTES_MAX};
 pub enum Method {
     /// Raft's log replication.
     AppendEntries,
-    /// Raft's vote.
     Vote,
     /// Raft's question whether a node would vote.
     PreVote,
-    /// Raft's snapshot.
     InstallSnapshot,
-    /// The leader's heartbeat.
     Heartbeat,
-    /// A command for the leader.
     Propose,
     /// Discovery and promises of founders.
     Discover,
@@ -71,7 +67,6 @@ impl Peers {
         self.identity.advance()
     }
 
-    /// Checks that this node may ask for votes.
     pub(crate) fn check_may_vote(&self) -> crate::Result<()> {
         self.identity.check_may_vote()
     }
@@ -109,12 +104,10 @@ impl Peers {
         }
     }
 
-    /// All known addresses.
     pub(crate) fn contacts(&self) -> Vec<Contact> {
         self.contacts.lock().values().cloned().collect()
     }
 
-    /// The address of a node.
     pub(crate) fn contact(&self, id: NodeId) -> Option<Contact> {
         self.contacts.lock().get(&id).cloned()
     }

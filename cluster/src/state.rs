@@ -71,9 +71,7 @@ pub const SHARDS_DEFAULT: u32 = 256;
 pub(crate) const SHARDS_MIN: u32 = 64;
 /// Most shards of a ring.
 pub(crate) const SHARDS_MAX: u32 = 4096;
-/// Most members of a cluster.
 pub(crate) const MEMBERS_MAX: usize = 1024;
-/// Most hashrings of a cluster.
 pub const HASHRINGS_MAX: usize = 256;
 /// Most tenant routes of a cluster.
 pub const ROUTES_MAX: usize = 100_000;
@@ -98,7 +96,6 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// The agreed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterState {
     /// The cluster; `None` until it is founded.
@@ -112,9 +109,7 @@ pub struct ClusterState {
     /// The nodes that founded the cluster. No ring gets a table before as many nodes have
     /// registered. Empty once a member was removed, or the cluster was recovered.
     pub founders: BTreeSet<NodeId>,
-    /// Every member.
     pub members: BTreeMap<NodeId, Member>,
-    /// Every hashring by name.
     pub hashrings: BTreeMap<String, Hashring>,
     /// The routes that commands have set, by the tenant's name.
     pub routes: BTreeMap<String, String>,
@@ -135,7 +130,6 @@ pub struct ClusterState {
     /// applied may lack them.
     #[serde(default)]
     pub lists_from: u64,
-    /// Settings that nodes share.
     #[serde(default, skip_serializing_if = "Settings::is_empty")]
     pub settings: Settings,
     /// Rule groups, and who evaluates them.

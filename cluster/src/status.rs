@@ -16,7 +16,6 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Its name in answers.
     pub fn as_str(self) -> &'static str {
         match self {
             Phase::Discovering => "discovering",
@@ -29,15 +28,11 @@ impl Phase {
 /// A node's view of itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Progress into the cluster.
     pub phase: Phase,
     pub node_id: NodeId,
     pub cluster_id: Option<ClusterId>,
-    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// Raft's term.
     pub term: u64,
-    /// Index of the last applied entry.
     pub last_applied: u64,
     /// Whether the node may act on the agreed state.
     pub has_lease: bool,

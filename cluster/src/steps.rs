@@ -35,7 +35,6 @@ const NAME_WAIT: Duration = Duration::from_secs(10);
 
 /// What the leader knows besides the agreed state.
 pub struct Known<'a> {
-    /// The agreed state.
     pub state: &'a ClusterState,
     /// What all nodes have done.
     pub progress: &'a Progress,
@@ -54,7 +53,6 @@ pub struct Known<'a> {
 }
 
 impl Known<'_> {
-    /// The next step that is due.
     pub fn next(&self) -> Option<Command> {
         let rings = self.state.hashrings.values();
         let of_rings = rings.filter_map(|ring| self.next_of_ring(ring));

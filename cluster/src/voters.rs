@@ -24,7 +24,6 @@ impl Voters {
         Voters { sets }
     }
 
-    /// The nodes of all sets.
     pub fn all(&self) -> BTreeSet<NodeId> {
         self.sets.iter().flatten().copied().collect()
     }
@@ -67,11 +66,9 @@ pub enum Fitness {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub id: NodeId,
-    /// Its failure zone.
     pub zone: String,
     /// Whether it takes writes. Other nodes come and go more often.
     pub receives: bool,
-    /// Whether it votes now.
     pub votes: bool,
     /// How well it can vote.
     pub fitness: Fitness,

@@ -18,7 +18,6 @@ use crate::load::Load;
 use crate::pairs::{PairReport, Sightings};
 use crate::state::{Answer, Change};
 
-/// Format of the payloads.
 const VERSION: u8 = 1;
 const HEADER_BYTES: usize = 9;
 /// Largest message of the control plane, snapshots included.
@@ -26,7 +25,6 @@ pub(crate) const RPC_BYTES_MAX: usize = 64 << 20;
 /// The target of a call that any node may answer.
 pub(crate) const ANYONE: NodeId = NodeId(0);
 
-/// Bytes of a payload.
 pub fn encode<T: Serialize>(message: &T) -> Result<Bytes, Status> {
     encode_with(message, &[])
 }
@@ -42,7 +40,6 @@ pub(crate) fn encode_with<T: Serialize>(message: &T, image: &[u8]) -> Result<Byt
     Ok(bytes.into())
 }
 
-/// The message of a payload.
 pub fn decode<T: DeserializeOwned>(payload: &[u8]) -> Result<T, Status> {
     serde_json::from_slice(body(payload)?).map_err(|e| unreadable(&e.to_string()))
 }
@@ -82,10 +79,8 @@ pub struct Contact {
     pub incarnation: Incarnation,
 }
 
-/// The leader's heartbeat to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Heartbeat {
-    /// The leader's term.
     pub term: u64,
     /// Increases within the term, also over restarts of the leader.
     pub round: u64,
@@ -97,7 +92,6 @@ pub struct Heartbeat {
     /// Incarnations that advanced lately. A node that does not know them asks the leader for them.
     #[serde(rename = "lives", default)]
     pub incarnations: BTreeMap<NodeId, Incarnation>,
-    /// The files that the members run with.
     #[serde(default)]
     pub files: MemberFiles,
     /// What is wrong with the members, as they have reported it.
@@ -122,12 +116,10 @@ pub struct Grant {
     pub shares: Option<Shares>,
 }
 
-/// Answer to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeartbeatReply {
     /// The latest term that the node knows.
     pub term: u64,
-    /// Its wall clock.
     pub wall_ms: i64,
     /// Cluster time as the node knows it: a new leader continues from there.
     pub known: Option<KnownTime>,
@@ -137,7 +129,6 @@ pub struct HeartbeatReply {
     /// Its shares of limits. Missing if it uses none.
     #[serde(default)]
     pub claims: Option<Claims>,
-    /// The files that it runs with.
     #[serde(default)]
     pub files: FileHashes,
     /// Whether the node has not heard of the leader yet, and so ignored the heartbeat.
@@ -174,23 +165,16 @@ pub struct KnownTime {
     pub stood_ms: u64,
 }
 
-/// Answer to a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Proposed {
     /// The command was applied as entry `index`.
-    Applied {
-        /// The answer of the state machine.
-        answer: Answer,
-        /// Index of its entry.
-        index: u64,
-    },
+    Applied { answer: Answer, index: u64 },
     /// Nothing was done, because the node does not lead. Has the leader, if known.
     NotLeader(Option<Contact>),
     /// The command may or may not be applied.
     Unknown(String),
 }
 
-/// A command for the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Proposal {
     pub command: Change,
@@ -218,7 +202,6 @@ pub struct Discovered {
     pub me: Contact,
     #[serde(with = "hex_cluster_id")]
     pub cluster: Option<ClusterId>,
-    /// Addresses of its cluster's members.
     pub members: Vec<Contact>,
     /// Nodes without a cluster that answered its last round of discovery.
     pub sees: BTreeSet<NodeId>,

@@ -12,7 +12,6 @@ pub enum JournalError {
     /// Too many bytes wait for a commit. Nothing was staged; retry after the next commit.
     #[error("journal is full: {staged} bytes staged, staged_bytes_max is {limit}")]
     Full {
-        /// Bytes that wait.
         staged: u64,
         /// `Options::staged_bytes_max`.
         limit: u64,
@@ -20,7 +19,6 @@ pub enum JournalError {
     /// The payload is larger than any frame. Reject or split it.
     #[error("frame of {bytes} bytes is too large, frame_bytes_max is {limit}")]
     FrameTooLarge {
-        /// Bytes of the refused payload.
         bytes: u64,
         /// The effective `Options::frame_bytes_max`.
         limit: u64,
@@ -56,5 +54,4 @@ impl From<io::Error> for JournalError {
     }
 }
 
-/// Result of this crate.
 pub type Result<T> = std::result::Result<T, JournalError>;

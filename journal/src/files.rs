@@ -24,23 +24,17 @@ pub fn is_shortage(error: &io::Error) -> bool {
     kinds.contains(&error.kind())
 }
 
-/// How to open a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct OpenMode {
-    /// Allow reading.
     pub read: bool,
-    /// Allow writing.
     pub write: bool,
-    /// Create the file if it is missing.
     pub create: bool,
     /// Create the file; fail if it exists.
     pub create_new: bool,
 }
 
 impl OpenMode {
-    /// An existing file, to read.
     pub const READ: Self = Self { read: true, write: false, create: false, create_new: false };
-    /// An existing file, to read and write.
     pub const READ_WRITE: Self = Self { read: true, write: true, create: false, create_new: false };
     /// A file that is created when missing, to read and write.
     pub const CREATE: Self = Self { read: true, write: true, create: true, create_new: false };
@@ -48,12 +42,10 @@ impl OpenMode {
     pub const CREATE_NEW: Self = Self { read: true, write: true, create: false, create_new: true };
 }
 
-/// An entry of a directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Entry {
     /// Its name. Names that are not UTF-8 are not listed.
     pub name: String,
-    /// Whether it is a directory.
     pub is_dir: bool,
     /// Size of a file; 0 for a directory.
     pub bytes: u64,
@@ -67,7 +59,6 @@ pub trait File: Send + Sync + Debug {
     fn read_exact_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()>;
     /// Writes all bytes and grows the file if needed. After an error any part may be written.
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
-    /// Size in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Whether the file has no bytes.
     fn is_empty(&self) -> io::Result<bool> {
@@ -81,9 +72,7 @@ pub trait File: Send + Sync + Debug {
     fn sync_all(&self) -> io::Result<()>;
 }
 
-/// A disk.
 pub trait Files: Send + Sync + Debug {
-    /// Opens a file.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
     /// Creates a directory and its missing parents. Not durable by itself.
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
@@ -92,7 +81,6 @@ pub trait Files: Send + Sync + Debug {
     /// Renames a file or directory; replaces a file of the new name.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     fn remove_file(&self, path: &Path) -> io::Result<()>;
-    /// Removes a directory with its content.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Entries of a directory, sorted by name.
     fn list(&self, path: &Path) -> io::Result<Vec<Entry>>;
@@ -101,7 +89,6 @@ pub trait Files: Send + Sync + Debug {
     /// Free bytes of the file system of `path`, if known.
     fn free_bytes(&self, path: &Path) -> Option<u64>;
 
-    /// Whether the path exists.
     fn exists(&self, path: &Path) -> io::Result<bool> {
         match self.metadata(path) {
             Ok(_) => Ok(true),
@@ -110,7 +97,6 @@ pub trait Files: Send + Sync + Debug {
         }
     }
 
-    /// Size of a file.
     fn len(&self, path: &Path) -> io::Result<u64> {
         Ok(self.metadata(path)?.bytes)
     }

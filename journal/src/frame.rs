@@ -21,7 +21,6 @@ impl Position {
     /// Before every frame.
     pub const ZERO: Self = Self(0);
 
-    /// The position after this one.
     pub fn next(self) -> Self {
         Self(self.0.saturating_add(1))
     }
@@ -45,11 +44,9 @@ pub struct FrameRef<'a> {
     pub stream: u32,
     /// The epoch that the caller staged it with.
     pub epoch: u64,
-    /// The staged bytes.
     pub payload: &'a [u8],
 }
 
-/// The fixed part of a frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
     pub payload_bytes: u32,

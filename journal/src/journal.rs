@@ -33,7 +33,6 @@ struct Status {
     failed: Option<Arc<str>>,
 }
 
-/// Sizes for metrics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stats {
     /// Segment files that hold frames.
@@ -42,7 +41,6 @@ pub struct Stats {
     pub spare_segments: usize,
     /// Bytes of all files, spare ones included.
     pub bytes: u64,
-    /// Bytes that wait for a commit.
     pub staged_bytes: u64,
     /// Last durable position.
     pub durable: Position,
@@ -321,7 +319,6 @@ impl Journal {
         Some(self.segment_room_bytes.load(Ordering::Relaxed).saturating_add(later))
     }
 
-    /// The current sizes.
     pub fn stats(&self) -> Stats {
         let (segments, live_bytes) = {
             let live = self.live.lock();

@@ -10,7 +10,6 @@ use crate::segment::DATA_OFFSET;
 
 const START_SEGMENT_UNIT_BYTES: u64 = 1 << 20;
 
-/// Settings of one journal directory.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// Size of a segment file, a multiple of 512. Files of another size are still read.
@@ -19,7 +18,6 @@ pub struct Options {
     pub staged_bytes_max: u64,
     /// Bytes per write and sync. A larger frame makes a group of its own.
     pub group_bytes_max: u64,
-    /// Largest payload of a frame.
     pub frame_bytes_max: u64,
     /// Released segments kept for reuse; more are deleted.
     pub spare_segments_max: usize,
@@ -36,7 +34,6 @@ pub struct Options {
     pub salt_seed: u64,
     /// `false` skips every sync: for benchmarks and throw-away data only.
     pub sync: bool,
-    /// Reports the progress of replay.
     pub progress: Arc<Progress>,
 }
 

@@ -10,7 +10,6 @@ pub(crate) mod scan;
 pub struct Recovery {
     /// Frames handed to the replay callback.
     pub frames: u64,
-    /// Bytes of their payloads.
     pub bytes: u64,
     /// Segment files, those with damaged headers included.
     pub segments: u64,
@@ -36,7 +35,6 @@ pub struct Damage {
     pub offset: u64,
     /// At most how many bytes are unreadable.
     pub bytes: u64,
-    /// First missing position.
     pub first: Position,
     /// Last missing position. For a lost last segment: the highest that it can have held.
     pub last: Position,

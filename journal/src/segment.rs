@@ -95,7 +95,6 @@ fn salt(sequence: u64, seed: u64) -> u64 {
     x ^ (x >> 31)
 }
 
-/// The name of a file in the journal's directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SegmentName {
     /// Holds frames.

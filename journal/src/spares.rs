@@ -98,7 +98,6 @@ impl SpareFiles {
         !stock.lacks_for_starts() && !stock.spares.is_empty()
     }
 
-    /// Bytes of all spare files and the ballast.
     pub fn bytes(&self) -> u64 {
         self.stock.lock().bytes()
     }

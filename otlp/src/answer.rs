@@ -6,7 +6,6 @@ use crate::Encoding;
 use crate::value::put_json_string;
 
 impl Encoding {
-    /// The encoding that a `Content-Type` names.
     pub fn of(content_type: &str) -> Option<Encoding> {
         let media_type = content_type.split(';').next()?.trim();
         [Encoding::Protobuf, Encoding::Json]
@@ -14,7 +13,6 @@ impl Encoding {
             .find(|encoding| media_type.eq_ignore_ascii_case(encoding.content_type()))
     }
 
-    /// Its `Content-Type`.
     pub fn content_type(self) -> &'static str {
         match self {
             Encoding::Protobuf => "application/x-protobuf",
@@ -48,7 +46,6 @@ impl Encoding {
         }
     }
 
-    /// A `google.rpc.Status` for an answer with this HTTP status.
     pub fn status(self, http_status: u16, message: &str) -> Vec<u8> {
         let code = rpc_code(http_status);
         match self {
@@ -58,7 +55,6 @@ impl Encoding {
     }
 }
 
-/// The `google.rpc.Code` for an HTTP status.
 fn rpc_code(http_status: u16) -> u64 {
     const INVALID_ARGUMENT: u64 = 3;
     const PERMISSION_DENIED: u64 = 7;

@@ -34,7 +34,6 @@ struct Origin<'a> {
     content: u64,
 }
 
-/// A hash of another one and some bytes.
 pub(crate) fn mix(hash: u64, bytes: &[u8]) -> u64 {
     SeriesId::of(bytes, hash).0 as u64
 }
@@ -50,7 +49,6 @@ fn content_of(point: &Point<'_>, stream: Stream) -> u64 {
     words.into_iter().chain(buckets).fold(seed, |hash, word| mix(hash, &word.to_le_bytes()))
 }
 
-/// One sample of a series of deltas.
 struct Delta {
     series: SeriesId,
     /// The float, or the sum of the histogram.

@@ -105,7 +105,6 @@ impl SharedLabels {
     }
 }
 
-/// The attributes of a point as labels.
 #[derive(Default)]
 pub(crate) struct OwnLabels<'a> {
     /// The keys that `names` and `order` were made for. Most points have those of the previous one.

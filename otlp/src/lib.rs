@@ -35,7 +35,6 @@ pub use resource::ResourceAttributes;
 pub use settings::{Promotion, Settings, Strategy};
 pub use target::LabelLimits;
 
-/// The encoding of a request, and of its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encoding {
     /// `application/x-protobuf`.
@@ -47,9 +46,7 @@ pub enum Encoding {
 /// What the headers say of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Format {
-    /// The encoding of the message.
     pub encoding: Encoding,
-    /// Whether the message is compressed with gzip.
     pub is_gzip: bool,
 }
 
@@ -89,7 +86,6 @@ pub trait Sink {
         labels: &[u8],
     ) -> Result<(), SinkError>;
 
-    /// Takes the metadata of a metric.
     fn metadata(&mut self, family: &str, metric_type: MetricType, help: &str, unit: &str);
 
     /// Counts a point that can never be stored. `reason` is one of a few fixed words.

@@ -23,7 +23,6 @@ pub(crate) fn each_field<'a>(
     Ok(())
 }
 
-/// The items of a repeated field of messages.
 pub(crate) fn repeated<'a>(
     mut message: &'a [u8],
     name: &'static str,
@@ -68,11 +67,9 @@ pub(crate) fn sint32(field: Field<'_>) -> Option<i32> {
     Some(signed(u64::from(varint(field)? as u32)) as i32)
 }
 
-/// A `KeyValue`.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Attribute<'a> {
     pub key: &'a [u8],
-    /// An `AnyValue`.
     pub value: &'a [u8],
 }
 
@@ -100,7 +97,6 @@ impl<'a> Attribute<'a> {
     }
 }
 
-/// The attributes in a repeated field of a message.
 pub(crate) fn attributes<'a>(
     message: &'a [u8],
     name: &'static str,
@@ -109,7 +105,6 @@ pub(crate) fn attributes<'a>(
     repeated(message, name, field).map(|item| Attribute::read(item?))
 }
 
-/// The `Resource` of a `ResourceMetrics`.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Resource<'a>(&'a [u8]);
 

@@ -60,7 +60,6 @@ pub(crate) enum Role {
 #[derive(Default)]
 pub(crate) struct MetricName {
     pub name: String,
-    /// The unit in metadata.
     pub unit: String,
     /// The unit before and after its slash: `bytes` and `per_second`.
     main: String,

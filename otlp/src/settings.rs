@@ -49,7 +49,6 @@ pub enum Strategy {
 }
 
 impl Strategy {
-    /// All strategies.
     pub const ALL: [Strategy; 4] = [
         Strategy::UnderscoreEscapingWithSuffixes,
         Strategy::UnderscoreEscapingWithoutSuffixes,
@@ -57,7 +56,6 @@ impl Strategy {
         Strategy::NoTranslation,
     ];
 
-    /// Its name in `prometheus.yml`.
     pub fn name(self) -> &'static str {
         match self {
             Strategy::UnderscoreEscapingWithSuffixes => "UnderscoreEscapingWithSuffixes",

@@ -18,11 +18,8 @@ const USER_DEFINED: [&[u8]; 2] = [b"label", b"annotation"];
 /// The limits on the labels of one series. The default has none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LabelLimits {
-    /// Number of labels.
     pub names_max: usize,
-    /// Length of a name.
     pub name_bytes_max: usize,
-    /// Length of a value.
     pub value_bytes_max: usize,
     /// Length of all names and values together.
     pub bytes_max: usize,

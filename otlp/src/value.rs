@@ -11,7 +11,6 @@ use base64::engine::general_purpose::STANDARD;
 use crate::defect::{Defect, NESTING_MAX, TEXT_BYTES_MAX};
 use crate::messages::{attributes, bytes, double, each_field, repeated, varint};
 
-/// An `AnyValue`.
 enum Value<'a> {
     Empty,
     Text(&'a [u8]),

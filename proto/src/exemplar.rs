@@ -16,7 +16,6 @@ pub const EXEMPLAR_CHARACTERS_MAX: usize = 128;
 pub struct Exemplar {
     /// Milliseconds since the Unix epoch.
     pub timestamp_ms: i64,
-    /// The observed value.
     pub value: f64,
     /// Its own labels, such as `trace_id`.
     pub labels: Labels,

@@ -47,7 +47,6 @@ pub enum CounterResetHint {
     /// Not known: compare the two histograms.
     #[default]
     Unknown,
-    /// It was reset.
     Reset,
     /// It was not reset.
     NotReset,
@@ -58,17 +57,14 @@ pub enum CounterResetHint {
 /// A native histogram with float counts.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct FloatHistogram {
-    /// Whether a counter was reset before this histogram.
     pub counter_reset_hint: CounterResetHint,
     /// [`CUSTOM_SCHEMA`], or the resolution of exponential buckets.
     pub schema: i32,
     /// Observations up to this distance from zero are in the zero bucket.
     pub zero_threshold: f64,
-    /// Observations in the zero bucket.
     pub zero_count: f64,
     /// Number of all observations, NaN included.
     pub count: f64,
-    /// Sum of all observations.
     pub sum: f64,
     /// Buckets of positive values, or custom buckets.
     pub positive: Buckets,
@@ -80,7 +76,6 @@ pub struct FloatHistogram {
 }
 
 impl FloatHistogram {
-    /// Whether it has custom buckets.
     #[inline]
     pub fn is_custom(&self) -> bool {
         self.schema == CUSTOM_SCHEMA

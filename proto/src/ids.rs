@@ -36,7 +36,6 @@ fn split_name(labels: &[u8]) -> Option<(&[u8], &[u8])> {
     split_label(labels).map(|([name, _], rest)| (name, rest))
 }
 
-/// Whether a name is among the [`LABELS_OUTSIDE_KEY`].
 #[inline(always)]
 pub fn is_outside_key(name: &[u8]) -> bool {
     // Nearly all names fail this first test.
@@ -160,7 +159,6 @@ impl SeriesHasher {
         SeriesHasher { seed: tenant_seed, secret: const_custom_default_secret(tenant_seed) }
     }
 
-    /// Id of the series with these canonical labels.
     #[inline]
     pub fn id_of(&self, labels: &[u8]) -> SeriesId {
         match labels.len() <= SeriesHasher::SEEDED_BYTES_MAX {
@@ -191,7 +189,6 @@ impl SeriesHasher {
         self.id_of(scratch)
     }
 
-    /// The tenant's seed.
     pub fn seed(&self) -> u64 {
         self.seed
     }

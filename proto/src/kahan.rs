@@ -2,12 +2,9 @@
 
 use serde::{Deserialize, Serialize};
 
-/// A sum and its rounding error.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub struct Sum {
-    /// The rounded sum.
     pub sum: f64,
-    /// The rounding error.
     pub compensation: f64,
 }
 
@@ -32,7 +29,6 @@ impl Sum {
         if self.sum.is_infinite() { self.sum } else { self.sum + self.compensation }
     }
 
-    /// Sum of all values.
     pub fn of(values: &[f64]) -> f64 {
         let mut sum = Sum::default();
         values.iter().for_each(|value| sum.add(*value));

@@ -13,14 +13,12 @@ use bytes::Bytes;
 use crate::varint::{put_uvarint, take_bytes, uvarint_len};
 use crate::wire::take_expected;
 
-/// Name of the label with the metric's name.
 pub const METRIC_NAME: &str = "__name__";
 /// Name of the label that marks a series of deltas.
 pub const TEMPORALITY_LABEL: &str = "__temporality__";
 /// Value of [`TEMPORALITY_LABEL`]: each sample is the increase since the previous one.
 pub const DELTA: &str = "delta";
 
-/// Most labels in a set.
 pub const LABELS_MAX: usize = 256;
 /// Longest label name in bytes.
 pub const LABEL_NAME_BYTES_MAX: usize = 1024;
@@ -41,7 +39,6 @@ pub enum LabelsError {
     /// A name or value is not UTF-8.
     #[error("the label {0:?} is not valid UTF-8")]
     Utf8(String),
-    /// A label without a name.
     #[error("a label has an empty name (value {0:?})")]
     EmptyName(String),
     /// Two labels have the same name.
@@ -59,12 +56,10 @@ pub enum LabelsError {
 }
 
 impl Labels {
-    /// The empty label set.
     pub fn empty() -> Labels {
         Labels::default()
     }
 
-    /// Checks that the bytes are canonical.
     pub fn from_canonical(bytes: Bytes) -> Result<Labels, LabelsError> {
         check_canonical(&bytes)?;
         Ok(Labels(bytes))
@@ -81,12 +76,10 @@ impl Labels {
         builder.build()
     }
 
-    /// The canonical bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The canonical bytes, shared.
     pub fn to_bytes(&self) -> Bytes {
         self.0.clone()
     }
@@ -209,7 +202,6 @@ pub struct LabelsBuilder {
 }
 
 impl LabelsBuilder {
-    /// Starts with the labels of a set.
     pub fn from_labels(labels: &Labels) -> LabelsBuilder {
         LabelsBuilder { pairs: labels.iter().map(|(n, v)| (n.to_owned(), v.to_owned())).collect() }
     }
@@ -219,13 +211,11 @@ impl LabelsBuilder {
         self.pairs.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Sets a label and replaces its former value.
     pub fn set(&mut self, name: &str, value: &str) {
         self.remove(name);
         self.push(name, value);
     }
 
-    /// Removes a label, if the set has it.
     pub fn remove(&mut self, name: &str) {
         self.pairs.retain(|(n, _)| n != name);
     }
@@ -302,7 +292,6 @@ pub fn check_label(name: &str, value: &str) -> Result<(), LabelsError> {
     check_pair_limits(name, value)
 }
 
-/// Whether `bytes` are a canonical label set.
 pub fn check_canonical(bytes: &[u8]) -> Result<(), LabelsError> {
     let mut rest = bytes;
     let mut previous: Option<&str> = None;

@@ -65,7 +65,6 @@ pub mod thanos {
     }
 }
 
-/// Generated messages of remote read.
 #[allow(clippy::all)]
 pub mod remote_read {
     tonic::include_proto!("prometheus");

@@ -47,7 +47,6 @@ impl HashKey {
         let _ = PROCESS_KEY.set(HashKey::of(seed));
     }
 
-    /// Hash of bytes of any length.
     #[inline]
     pub fn hash_bytes(&self, bytes: &[u8]) -> u64 {
         xxh3_64_with_seed(bytes, self.start)
@@ -70,7 +69,6 @@ impl BuildHasher for HashKey {
     }
 }
 
-/// The hasher of a [`KeyedMap`].
 #[derive(Clone, Copy, Debug)]
 pub struct KeyedHasher {
     state: u64,

@@ -19,7 +19,6 @@ pub use replacement::Replacement;
 /// Number of characters of a pattern that the message of a limit shows.
 const SHOWN_CHARS: usize = 40;
 
-/// How a matcher compares.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub enum MatchOp {
     /// `=`
@@ -48,12 +47,7 @@ impl fmt::Display for MatchOp {
 pub enum MatcherError {
     /// It is no valid regular expression.
     #[error("the regular expression {pattern:?} is invalid: {reason}")]
-    Invalid {
-        /// The pattern as given.
-        pattern: String,
-        /// The parser's message.
-        reason: String,
-    },
+    Invalid { pattern: String, reason: String },
     /// It is too large, or all of a query are together. The text names the limit.
     #[error("{0}")]
     Limit(String),
@@ -85,7 +79,6 @@ pub struct Matcher {
 /// The way to match a value. Most regular expressions are literals or alternatives of literals.
 #[derive(Clone, Debug)]
 enum MatchPlan {
-    /// One literal.
     Literal(String),
     /// Alternatives: `a|b|c`, sorted.
     OneOf(Arc<[String]>),
@@ -112,12 +105,10 @@ impl Matcher {
         Matcher { name: name.to_owned(), op: MatchOp::Equal, value: value.to_owned(), plan }
     }
 
-    /// Name of the label.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The operator.
     pub fn op(&self) -> MatchOp {
         self.op
     }
@@ -167,7 +158,6 @@ impl Matcher {
         self.matches("")
     }
 
-    /// Whether the operator is `!=` or `!~`.
     pub fn is_negative(&self) -> bool {
         matches!(self.op, MatchOp::NotEqual | MatchOp::NotRegex)
     }

@@ -43,7 +43,6 @@ pub enum LineError {
     /// It is not UTF-8.
     #[error("byte {0} of the line is not UTF-8; convert the file, as with `iconv -t UTF-8`")]
     Utf8(usize),
-    /// The syntax is wrong.
     #[error("expected {0}, found {1}")]
     Expected(&'static str, String),
     /// The labels are no valid set.
@@ -52,7 +51,6 @@ pub enum LineError {
     /// The series has no `__name__`.
     #[error("the series has no metric name")]
     NoName,
-    /// The value is a native histogram.
     #[error("native histograms cannot be read from text; import Prometheus' directory instead")]
     Histogram,
     /// The sample has no timestamp, and there is no default.
@@ -72,12 +70,10 @@ pub enum LineError {
     CutOff(String),
 }
 
-/// A line with a sample.
 #[derive(Debug)]
 pub struct SampleLine<'a> {
     /// Its series. Most lines repeat one, so it is decoded only on demand.
     pub series: SeriesText<'a>,
-    /// Its time and value.
     pub sample: Sample,
     /// Whether an exemplar follows, which is not read.
     pub has_exemplar: bool,

@@ -61,11 +61,9 @@ pub enum RequestError {
 pub struct RemoteRead {
     /// The queries, in the order of their answers.
     pub queries: Vec<RemoteQuery>,
-    /// The form of the answer.
     pub response_type: ResponseType,
 }
 
-/// One query of a remote read.
 #[derive(Debug)]
 pub struct RemoteQuery {
     /// A series must match all of them.

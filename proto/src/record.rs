@@ -19,7 +19,6 @@ pub use short::ShortRecord;
 pub const RECORD_VERSION: u8 = 1;
 /// Largest record in bytes after decompression.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
-/// Most series in one record.
 pub(crate) const RECORD_SERIES_MAX: usize = 1 << 20;
 
 const KIND_SAMPLES: u8 = 1;
@@ -41,7 +40,6 @@ pub enum RecordError {
     /// A label set in it is not canonical.
     #[error("the record has invalid labels: {0}")]
     Labels(#[from] LabelsError),
-    /// The tenant name in it is invalid.
     #[error("the record has an invalid tenant: {0}")]
     Tenant(#[from] crate::TenantNameError),
 }
@@ -72,7 +70,6 @@ pub struct SampleBatch {
 }
 
 impl SampleBatch {
-    /// An empty batch.
     pub fn new(tenant: TenantName, epoch: Epoch) -> SampleBatch {
         SampleBatch {
             tenant,
@@ -114,7 +111,6 @@ impl SampleBatch {
         }
     }
 
-    /// Adds a series with its samples.
     #[inline]
     pub fn push_columns(&mut self, id: SeriesId, timestamps: &[i64], values: &[f64]) {
         self.ids.push(id);
@@ -137,12 +133,10 @@ impl SampleBatch {
         self.values.reserve(series);
     }
 
-    /// Number of series entries.
     pub fn series(&self) -> usize {
         self.ids.len()
     }
 
-    /// Number of float samples.
     #[inline]
     pub fn samples(&self) -> usize {
         self.timestamps.len()
@@ -255,25 +249,19 @@ impl MetricType {
     }
 }
 
-/// Metadata of one metric family.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub struct MetadataEntry {
-    /// Name of the family.
     pub family: String,
     pub metric_type: MetricType,
-    /// Its help text.
     pub help: String,
-    /// Its unit, often "".
     pub unit: String,
 }
 
-/// Metadata of one tenant from one request.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct MetadataBatch {
     pub tenant: TenantName,
     /// Epoch of the tenant's ring when the request was routed.
     pub epoch: Epoch,
-    /// The families.
     pub entries: Vec<MetadataEntry>,
 }
 
@@ -293,7 +281,6 @@ impl MetadataBatch {
     }
 }
 
-/// A record of any kind.
 #[derive(Clone, PartialEq, Debug)]
 pub enum Record {
     Samples(SampleBatch),
@@ -311,7 +298,6 @@ impl Record {
         }
     }
 
-    /// Appends the record to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Record::Samples(batch) => batch.encode(out),

@@ -25,7 +25,6 @@ pub use histogram::{put_histogram, read_histogram};
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("the body is no valid prometheus.WriteRequest: {what} near byte {offset}")]
 pub struct WalkError {
-    /// The defect.
     pub what: &'static str,
     /// Offset of the field with the defect, in bytes.
     pub offset: usize,
@@ -34,13 +33,10 @@ pub struct WalkError {
 /// One part of a request, in the order of the wire.
 #[derive(Debug, PartialEq)]
 pub enum Part<'a> {
-    /// A series with its samples.
     Series(RawSeries<'a>),
-    /// Metadata of a metric family.
     Metadata(MetadataEntry),
 }
 
-/// A series in its wire format.
 #[derive(Debug, PartialEq)]
 pub struct RawSeries<'a> {
     /// All label entries with their tags. Borrowed, unless the sender put other fields between
@@ -50,7 +46,6 @@ pub struct RawSeries<'a> {
     offset: usize,
 }
 
-/// A value of a series.
 #[derive(Debug, PartialEq)]
 pub enum Value {
     /// A float sample: milliseconds since the Unix epoch, value.
@@ -64,7 +59,6 @@ pub enum Value {
 /// A value of a series, in either version of the protocol.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Entry<'a> {
-    /// A float sample.
     Sample(Times, f64),
     /// The message of a native histogram, for [`read_histogram`].
     Histogram(&'a [u8]),
@@ -72,7 +66,6 @@ pub enum Entry<'a> {
     Exemplar(&'a [u8]),
 }
 
-/// Walks over an uncompressed body.
 pub fn walk(body: &[u8]) -> Walk<'_> {
     Walk { rest: body, total: body.len() }
 }
@@ -414,7 +407,6 @@ impl RequestWriter {
         put_bytes_field(&mut self.out, 1, &series);
     }
 
-    /// Appends a series with exemplars.
     pub fn exemplars(&mut self, labels: &Labels, exemplars: &[Exemplar]) {
         let mut series = labels.as_bytes().to_vec();
         for exemplar in exemplars {

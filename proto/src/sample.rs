@@ -24,7 +24,6 @@ pub struct Times {
 }
 
 impl Times {
-    /// A time without a start.
     #[inline]
     pub fn at(time_ms: i64) -> Times {
         Times { time_ms, start_ms: 0 }
@@ -44,7 +43,6 @@ pub fn same_value(a: f64, b: f64) -> bool {
     a.to_bits() == b.to_bits()
 }
 
-/// Whether a value is the stale marker.
 #[inline]
 pub fn is_stale(value: f64) -> bool {
     value.to_bits() == STALE_NAN_BITS

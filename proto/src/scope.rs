@@ -31,7 +31,6 @@ impl TenantScope {
         }
     }
 
-    /// Whether it has every tenant of the other.
     pub fn covers(&self, other: &TenantScope) -> bool {
         match other {
             TenantScope::All => *self == TenantScope::All,
@@ -39,7 +38,6 @@ impl TenantScope {
         }
     }
 
-    /// The tenants that are in either.
     pub fn joined(&self, other: &TenantScope) -> TenantScope {
         match (self, other) {
             (TenantScope::Only(own), TenantScope::Only(other)) => TenantScope::Only(own | other),

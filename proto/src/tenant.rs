@@ -14,13 +14,11 @@ pub struct TenantName(Arc<str>);
 /// Why a text is not a valid tenant name.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum TenantNameError {
-    /// It is empty.
     #[error("the tenant name is empty")]
     Empty,
     /// Longer than [`TENANT_NAME_BYTES_MAX`].
     #[error("the tenant name has {0} bytes; at most 150 are allowed")]
     TooLong(usize),
-    /// It has a character outside of the set.
     #[error(
         "the tenant name {0:?} has the character {1:?}; allowed are A-Z a-z 0-9 ! - _ . * ' ( ) : @ + ~"
     )]
@@ -34,7 +32,6 @@ pub enum TenantNameError {
 }
 
 impl TenantName {
-    /// Checks a name.
     pub fn new(name: &str) -> Result<TenantName, TenantNameError> {
         if name.is_empty() {
             return Err(TenantNameError::Empty);
@@ -86,7 +83,6 @@ impl TenantName {
         TenantName::new(&name)
     }
 
-    /// The name as text.
     pub fn as_str(&self) -> &str {
         &self.0
     }

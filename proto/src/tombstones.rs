@@ -12,7 +12,6 @@ use crate::{Labels, MatchOp, Matcher};
 /// One selector of a deletion.
 #[derive(Clone, Debug)]
 pub struct Tombstone {
-    /// The ID of the deletion.
     pub deletion: String,
     /// A series is covered if its stored labels match all of these.
     pub matchers: Vec<Matcher>,
@@ -24,7 +23,6 @@ pub struct Tombstone {
     pub end_ms: i64,
 }
 
-/// The tombstones of one tenant.
 #[derive(Debug, Default)]
 pub struct Tombstones {
     all: Vec<Tombstone>,
@@ -87,7 +85,6 @@ pub fn is_within(selector: &[Matcher], wider: &[Matcher]) -> bool {
 }
 
 impl Tombstones {
-    /// Prepares tombstones for lookups.
     pub fn new(all: Vec<Tombstone>) -> Tombstones {
         let mut uses: BTreeMap<_, usize> = BTreeMap::new();
         for matcher in all.iter().flat_map(|tombstone| &tombstone.matchers) {
@@ -107,7 +104,6 @@ impl Tombstones {
         Tombstones { all, gates }
     }
 
-    /// All tombstones.
     pub fn all(&self) -> &[Tombstone] {
         &self.all
     }
@@ -157,7 +153,6 @@ impl Tombstones {
     }
 }
 
-/// The names and values in canonical labels.
 pub fn label_texts(mut canonical: &[u8]) -> impl Iterator<Item = [&[u8]; 2]> + Clone {
     std::iter::from_fn(move || {
         let (texts, rest) = crate::labels::split_label(canonical)?;
@@ -193,7 +188,6 @@ fn union_of(keys: &[(Matcher, usize)]) -> Option<Matcher> {
 }
 
 impl DeletedTimes {
-    /// Whether nothing is deleted.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

@@ -64,13 +64,11 @@ pub fn put_bytes_field(out: &mut Vec<u8>, number: u64, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Appends an integer.
 pub fn put_varint_field(out: &mut Vec<u8>, number: u64, value: u64) {
     put_uvarint(out, number << 3);
     put_uvarint(out, value);
 }
 
-/// Appends a double.
 pub fn put_double_field(out: &mut Vec<u8>, number: u64, value: f64) {
     put_uvarint(out, number << 3 | 1);
     out.extend_from_slice(&value.to_le_bytes());

@@ -27,7 +27,6 @@ pub struct Dictionary {
 }
 
 impl Dictionary {
-    /// An empty dictionary.
     pub fn new() -> Dictionary {
         Dictionary::default()
     }
@@ -113,7 +112,6 @@ impl Interner {
         id
     }
 
-    /// The id of a pair, if it has one.
     pub(crate) fn find_value(&self, name: NameId, value: &str) -> Option<PairId> {
         self.find(self.hash(name, value), name, value)
     }
@@ -134,7 +132,6 @@ impl Interner {
         self.find_value(self.find_name(TEMPORALITY_LABEL)?, DELTA)
     }
 
-    /// The id of a name, if it has one.
     pub(crate) fn find_name(&self, name: &str) -> Option<NameId> {
         self.name_ids.get(name).copied()
     }
@@ -149,25 +146,21 @@ impl Interner {
         out.extend(labels.iter().map(|(name, value)| self.intern(name, value)));
     }
 
-    /// The name of a pair.
     #[inline]
     pub fn name_of(&self, pair: PairId) -> NameId {
         self.pair_names[pair as usize]
     }
 
-    /// The text of a name.
     pub fn name(&self, name: NameId) -> &str {
         &self.names[name as usize]
     }
 
-    /// The value of a pair.
     #[inline]
     pub fn value(&self, pair: PairId) -> &str {
         let Pair { start, end, .. } = self.pairs[pair as usize];
         &self.values[start..end]
     }
 
-    /// The pair with this name among `labels`.
     pub(crate) fn pair_of(&self, labels: &[PairId], name: NameId) -> Option<PairId> {
         labels.iter().copied().find(|pair| self.name_of(*pair) == name)
     }
@@ -177,17 +170,14 @@ impl Interner {
         self.pair_of(labels, name).map_or("", |pair| self.value(pair))
     }
 
-    /// The name and the value of a pair.
     pub fn pair(&self, pair: PairId) -> (&str, &str) {
         (self.name(self.name_of(pair)), self.value(pair))
     }
 
-    /// Number of pairs.
     pub fn pairs_len(&self) -> usize {
         self.pairs.len()
     }
 
-    /// The label set with these pairs.
     pub fn labels(&self, pairs: &[PairId]) -> Result<Labels, LabelsError> {
         Labels::from_pairs(pairs.iter().map(|pair| self.pair(*pair)))
     }

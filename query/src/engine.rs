@@ -23,14 +23,12 @@ pub struct Engine {
 pub struct Selected {
     /// The series of each request, in the order of [`Plan::requests`].
     pub sets: Vec<SeriesSet>,
-    /// The dictionary of their labels.
     pub dictionary: Dictionary,
     /// The memory of the query, if it is bounded.
     pub memory: Option<Arc<dyn Memory>>,
 }
 
 impl Engine {
-    /// An engine with these options.
     pub fn new(options: EngineOptions) -> Engine {
         Engine { options }
     }

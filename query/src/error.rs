@@ -6,7 +6,6 @@ use crate::syntax::ParseError;
 /// The reason why a query failed.
 #[derive(Debug, thiserror::Error)]
 pub enum QueryError {
-    /// The text of the query is wrong.
     #[error("{0}")]
     Parse(#[from] ParseError),
     /// A parameter of the request is wrong.
@@ -21,7 +20,6 @@ pub enum QueryError {
     /// The caller canceled the query: the client disconnected or the deadline passed.
     #[error("query was canceled in expression evaluation")]
     Canceled,
-    /// A source failed.
     #[error("expanding series: {0}")]
     Source(#[from] SourceError),
 }
@@ -41,7 +39,6 @@ impl QueryError {
         }
     }
 
-    /// The HTTP status in Prometheus' HTTP API.
     pub fn http_status(&self) -> u16 {
         match self {
             QueryError::Parse(_) | QueryError::BadData(_) => 400,

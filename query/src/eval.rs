@@ -68,10 +68,8 @@ const SAME_LABELSET: &str = "vector cannot contain metrics with the same labelse
 /// Memory of a sample in a matrix or a range, at most.
 const SAMPLE_BYTES: usize = 16;
 
-/// Receives rows.
 type Sink<'s> = dyn FnMut(&mut Run<'_>, Row<'_>) -> Result<(), QueryError> + 's;
 
-/// The evaluation of one query.
 struct Run<'q> {
     plan: &'q Plan,
     /// The selected series of each request of the plan.
@@ -247,7 +245,6 @@ impl Run<'_> {
         }
     }
 
-    /// Collects all rows of an expression.
     fn collect(&mut self, expr: &Expr, grid: Grid) -> Result<Matrix, QueryError> {
         let mut matrix = Matrix::new(grid.count);
         self.stream(expr, grid, &mut |run, row| run.keep(&mut matrix, row))?;

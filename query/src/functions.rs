@@ -14,7 +14,6 @@ use dates::*;
 use histograms::{average, deviation, variance};
 use math::*;
 
-/// Type of an expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Type {
     /// One number at each step.
@@ -23,12 +22,10 @@ pub enum Type {
     Vector,
     /// A range of samples for each series and step.
     Matrix,
-    /// A text.
     String,
 }
 
 impl Type {
-    /// The name in Prometheus' API.
     pub fn name(self) -> &'static str {
         match self {
             Type::Scalar => "scalar",
@@ -51,14 +48,12 @@ impl fmt::Display for Type {
     }
 }
 
-/// A function of the language.
 #[derive(Debug)]
 pub struct Function {
     pub name: &'static str,
     /// Types of the arguments. Repeated arguments have the last type.
     pub(crate) args: &'static [Type],
     pub(crate) arity: Arity,
-    /// Type of its value.
     pub returns: Type,
     /// Whether Prometheus enables it only by a flag, as it may still change.
     pub experimental: bool,
@@ -76,7 +71,6 @@ pub(crate) enum Arity {
     LastRepeats,
 }
 
-/// What a function does.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Kind {
     /// Maps each value.
@@ -123,7 +117,6 @@ pub(crate) enum Kind {
     },
 }
 
-/// Functions over a window of samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Window {
     Rate,
@@ -161,12 +154,10 @@ impl Window {
         matches!(self, Window::Rate | Window::Increase | Window::Delta)
     }
 
-    /// Index of the argument that is the range.
     pub(crate) fn range_argument(self) -> usize {
         usize::from(self == Window::Quantile)
     }
 
-    /// Whether the result keeps the metric's name.
     pub(crate) fn keeps_name(self) -> bool {
         matches!(self, Window::First | Window::Last)
     }
@@ -204,7 +195,6 @@ impl Function {
     }
 }
 
-/// Finds a function by its name.
 pub fn find(name: &str) -> Option<&'static Function> {
     FUNCTIONS.iter().find(|function| function.name == name)
 }

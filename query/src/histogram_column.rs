@@ -54,12 +54,10 @@ impl HistogramColumn {
         self.slots.get_mut(index).and_then(Option::as_mut)
     }
 
-    /// The first histogram.
     pub(crate) fn first(&self) -> Option<&Arc<FloatHistogram>> {
         self.slots.iter().flatten().next()
     }
 
-    /// Puts a histogram at `index`.
     pub fn set(&mut self, index: usize, histogram: Arc<FloatHistogram>) {
         if self.slots.len() <= index {
             self.slots.resize(index + 1, None);
@@ -86,7 +84,6 @@ impl HistogramColumn {
         }
     }
 
-    /// Removes all histograms.
     pub fn clear(&mut self) {
         self.slots.clear();
     }
@@ -145,7 +142,6 @@ impl HistogramColumn {
         fresh.map(|histogram| weight(histogram)).sum()
     }
 
-    /// Memory of the largest histogram in bytes.
     pub(crate) fn largest_bytes(&self) -> usize {
         self.slots.iter().flatten().map(|histogram| histogram.bytes()).max().unwrap_or(0)
     }

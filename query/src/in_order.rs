@@ -61,9 +61,7 @@ pub fn in_order<T: Send, E>(
     outcome
 }
 
-/// The progress of the work.
 struct Board<T> {
-    /// The next item to compute.
     next: usize,
     /// Number of results that were taken.
     taken: usize,

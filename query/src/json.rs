@@ -41,7 +41,6 @@ struct Piece {
 }
 
 impl<R: Borrow<QueryResult> + Sync> Pieces<R> {
-    /// Splits a result into pieces.
     pub fn of(result: R) -> Pieces<R> {
         let answer = result.borrow();
         let stamps = Stamps::of(answer);
@@ -60,7 +59,6 @@ impl<R: Borrow<QueryResult> + Sync> Pieces<R> {
         Pieces { result, stamps, pieces }
     }
 
-    /// Number of pieces.
     pub fn count(&self) -> usize {
         self.pieces.len()
     }
@@ -127,7 +125,6 @@ fn bytes_expected_of(answer: &QueryResult, index: usize) -> usize {
         + histograms.saturating_mul(HISTOGRAM_FACTOR)
 }
 
-/// The `data` object as bytes.
 pub fn data(result: &QueryResult) -> Vec<u8> {
     let mut out = Vec::new();
     Pieces::of(result).append(&mut out);

@@ -92,7 +92,6 @@ impl Matrix {
         self.histograms.push(HistogramColumn::default());
     }
 
-    /// Number of series.
     pub(crate) fn len(&self) -> usize {
         self.labels.len()
     }

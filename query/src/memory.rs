@@ -69,17 +69,14 @@ impl MemoryStore {
         (columns, at)
     }
 
-    /// Keeps the series with such labels.
     pub fn retain(&mut self, mut keeps: impl FnMut(&Labels) -> bool) {
         self.series.retain(|labels, _| keeps(labels));
     }
 
-    /// Number of series.
     pub fn len(&self) -> usize {
         self.series.len()
     }
 
-    /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.series.is_empty()
     }

@@ -9,20 +9,16 @@ pub use histogram::{Literal, as_stored};
 /// Most values of a series.
 pub(crate) const VALUES_MAX: usize = 2_000_000;
 
-/// One position of a list.
 #[derive(Clone, Debug)]
 pub enum Value {
     /// `_`
     Missing,
     /// `stale`
     Stale,
-    /// A float.
     Number(f64),
-    /// A native histogram.
     Histogram(Box<Literal>),
 }
 
-/// A metric and its values.
 #[derive(Clone, Debug)]
 pub struct SeriesLine {
     /// Labels, the metric's name included.

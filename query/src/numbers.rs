@@ -115,7 +115,6 @@ fn write_special(out: &mut Vec<u8>, value: f64) -> bool {
     true
 }
 
-/// Appends a decimal integer.
 pub(crate) fn write_integer(out: &mut Vec<u8>, mut value: u64) {
     let mut digits = [0; 20];
     let mut at = digits.len();
@@ -133,7 +132,6 @@ pub(crate) fn write_integer(out: &mut Vec<u8>, mut value: u64) {
 /// The shortest decimal number that reads back as the same float.
 struct Decimal {
     negative: bool,
-    /// Significant digits.
     digits: SmallVec<u8, 24>,
     /// Number of digits before the decimal point; negative for zeros after it.
     point: i32,

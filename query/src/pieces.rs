@@ -46,7 +46,6 @@ pub trait Workspace: Queryable + Clone + 'static {
     #[must_use]
     fn part(&self) -> Self;
 
-    /// The bytes that it has taken.
     fn used_bytes(&self) -> u64;
 
     /// The bytes that its limit still allows.
@@ -58,7 +57,6 @@ pub trait Workspace: Queryable + Clone + 'static {
     /// Ends the work of a part that has failed, and waits until its memory is free.
     fn abandon(self) -> impl Future<Output = ()> + Send;
 
-    /// Selects the series of all requests of a plan.
     fn select_all(&self, plan: &Plan) -> impl Future<Output = Result<Selected, QueryError>> + Send {
         select(plan, self)
     }
@@ -88,7 +86,6 @@ pub trait Workspace: Queryable + Clone + 'static {
     ) -> impl Future<Output = Result<BTreeSet<String>, SourceError>> + Send;
 }
 
-/// When a query is split.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Splitting {
     /// A query that lacks memory fails.
@@ -99,7 +96,6 @@ pub enum Splitting {
     Always,
 }
 
-/// Why a piece failed.
 struct Failure {
     error: QueryError,
     cause: Cause,

@@ -67,7 +67,6 @@ pub struct Plan {
     regex_bytes: usize,
 }
 
-/// Settings of the engine.
 #[derive(Clone, Copy, Debug)]
 pub struct EngineOptions {
     /// How far an instant selector looks back (`--query.lookback-delta`).
@@ -135,7 +134,6 @@ impl Plan {
         plan
     }
 
-    /// The plan for some of the steps.
     #[must_use]
     pub fn piece(&self, steps: Range<usize>) -> Plan {
         let mut piece = Plan {
@@ -183,12 +181,10 @@ impl Plan {
         &self.requests
     }
 
-    /// The query's text.
     pub fn query(&self) -> &str {
         &self.query
     }
 
-    /// The tree.
     pub fn expr(&self) -> &Expr {
         &self.expr
     }
@@ -205,7 +201,6 @@ impl Plan {
         COPIES * (self.query.len() + matchers * size_of::<Matcher>()) + 2 * self.regex_bytes
     }
 
-    /// Index of the request of a selector.
     pub(crate) fn request_of(&self, selector: &Selector) -> usize {
         self.request_of[selector.id]
     }

@@ -19,13 +19,10 @@ pub const BATCH_SERIES_MAX: usize = 1024;
 /// window.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Aggregate {
-    /// Their mean.
     #[default]
     Average,
     Sum,
-    /// The least.
     Min,
-    /// The greatest.
     Max,
     /// The last one of a counter that never starts again: all increases are added up.
     Counter,
@@ -44,7 +41,6 @@ impl Aggregate {
     }
 }
 
-/// A request for the series of one selector.
 #[derive(Clone, Debug)]
 pub struct SelectRequest {
     /// A series must match all of them. The tenant label is a label like any other.
@@ -86,7 +82,6 @@ pub enum SourceError {
     Internal(String),
 }
 
-/// The memory of a query.
 pub trait Memory: Send + Sync {
     /// Takes so many bytes until the query ends.
     ///
@@ -112,10 +107,8 @@ pub trait Queryable: Send + Sync {
     }
 }
 
-/// The series that match a request.
 #[derive(Default)]
 pub struct SeriesSet {
-    /// Batches of up to [`BATCH_SERIES_MAX`] series.
     pub batches: Vec<Box<dyn SeriesBatch>>,
     /// Warnings for the user, such as "incomplete: node x did not answer".
     pub warnings: Vec<String>,
@@ -125,10 +118,8 @@ pub struct SeriesSet {
 
 /// A batch of series. Decoding them is pure computation, which never waits.
 pub trait SeriesBatch: Send + Sync {
-    /// Number of series.
     fn len(&self) -> usize;
 
-    /// Whether there are none.
     fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -180,13 +171,10 @@ pub trait SeriesBatch: Send + Sync {
 /// The times that a range selector reads at its steps, in milliseconds. All bounds are inclusive.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Ranges {
-    /// Start of the first range.
     pub start_ms: i64,
-    /// End of the last range.
     pub end_ms: i64,
     /// From one range to the next; 0 if `@` fixes the time.
     pub step_ms: i64,
-    /// Number of ranges.
     pub steps: usize,
     /// Whether the function interpolates between a downsampled value and the previous one. The
     /// source should then add such values at both ends, and mark the first one after a gap as raw.
@@ -194,12 +182,10 @@ pub struct Ranges {
 }
 
 impl Ranges {
-    /// A single range.
     pub fn one(start_ms: i64, end_ms: i64) -> Ranges {
         Ranges { start_ms, end_ms, steps: 1, ..Ranges::default() }
     }
 
-    /// The times of one step.
     #[inline]
     pub fn at(&self, step: usize) -> RangeInclusive<i64> {
         let before_ms = self.step_ms.saturating_mul(step as i64);
@@ -259,7 +245,6 @@ pub struct Columns {
     pub timestamps: Vec<i64>,
     /// The floats; 0 for a native histogram.
     pub values: Vec<f64>,
-    /// The native histograms.
     pub histograms: HistogramColumn,
     /// When the counter of each sample started, in milliseconds since the Unix epoch; 0 if unknown.
     pub start_timestamps: Vec<i64>,
@@ -287,7 +272,6 @@ impl Columns {
         self.values.push(value);
     }
 
-    /// Appends one native histogram.
     pub fn push_histogram(&mut self, timestamp_ms: i64, histogram: Arc<FloatHistogram>) {
         self.histograms.set(self.values.len(), histogram);
         self.push(timestamp_ms, 0.0);
@@ -345,7 +329,6 @@ impl Columns {
         self.start_timestamps.get(index).copied().unwrap_or(0)
     }
 
-    /// Appends the samples `range` of other columns.
     pub fn append(&mut self, other: &Columns, range: Range<usize>) {
         let at = self.len();
         self.timestamps.extend_from_slice(&other.timestamps[range.clone()]);
@@ -378,7 +361,6 @@ impl Columns {
         self.len() + self.histograms.samples()
     }
 
-    /// Number of samples.
     pub fn len(&self) -> usize {
         self.timestamps.len()
     }

@@ -33,7 +33,6 @@ pub struct QueryResult {
     pub(crate) more_stats: serde_json::Map<String, serde_json::Value>,
 }
 
-/// Numbers of samples of an evaluation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SampleCounts {
     /// Samples that selectors saw, summed over all steps; 0 unless
@@ -80,7 +79,6 @@ pub(crate) enum ResultValue {
     },
 }
 
-/// A series with its own timestamps.
 #[derive(Debug)]
 pub(crate) struct RangeSeries {
     pub labels: Vec<PairId>,
@@ -89,9 +87,7 @@ pub(crate) struct RangeSeries {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResultType {
-    /// One number.
     Scalar,
-    /// One text.
     String,
     /// One value for each series.
     Vector,
@@ -100,7 +96,6 @@ pub enum ResultType {
 }
 
 impl ResultType {
-    /// The name in the HTTP API.
     pub fn name(self) -> &'static str {
         match self {
             ResultType::Scalar => "scalar",
@@ -111,7 +106,6 @@ impl ResultType {
     }
 }
 
-/// One series of a result, with its labels as text.
 #[derive(Clone, Debug)]
 pub struct ResultSeries {
     /// Labels in order of their names.
@@ -138,7 +132,6 @@ impl QueryResult {
         self.pieces
     }
 
-    /// The type of the value.
     pub fn result_type(&self) -> ResultType {
         match &self.value {
             ResultValue::Scalar { .. } => ResultType::Scalar,
@@ -164,7 +157,6 @@ impl QueryResult {
         true
     }
 
-    /// Time and value of a scalar.
     pub fn scalar(&self) -> Option<(i64, f64)> {
         match &self.value {
             ResultValue::Scalar { time_ms, value } => Some((*time_ms, *value)),
@@ -172,7 +164,6 @@ impl QueryResult {
         }
     }
 
-    /// Time and value of a string.
     pub fn string(&self) -> Option<(i64, &str)> {
         match &self.value {
             ResultValue::String { time_ms, value } => Some((*time_ms, value)),
@@ -219,7 +210,6 @@ impl QueryResult {
         })
     }
 
-    /// Labels of series `index`.
     pub(crate) fn label_pairs(&self, index: usize) -> impl Iterator<Item = (&str, &str)> {
         let labels: &[PairId] = match &self.value {
             ResultValue::Vector { matrix, .. } | ResultValue::Matrix { matrix, .. } => {

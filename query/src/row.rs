@@ -38,7 +38,6 @@ pub(crate) fn present_span(values: &[f64]) -> std::ops::Range<usize> {
     start..values.len() - BLOCK * after
 }
 
-/// The values that are present, with their steps.
 #[inline]
 pub(crate) fn present(values: &[f64]) -> impl Iterator<Item = (usize, f64)> {
     values.iter().copied().enumerate().filter(|(_, value)| is_present(*value))
@@ -57,7 +56,6 @@ pub(crate) type RowLabels = SmallVec<PairId, 16>;
 pub(crate) struct Row<'r> {
     /// In order of the names.
     pub labels: &'r [PairId],
-    /// Whether the end of the query drops the metric's name.
     pub drop_name: bool,
     /// One for each step: [`ABSENT`] without a value, 0 for a histogram.
     pub values: Values<'r>,
@@ -97,7 +95,6 @@ impl<'r> Row<'r> {
     }
 }
 
-/// The values of a row.
 #[derive(Debug)]
 pub(crate) enum Values<'v> {
     /// A buffer that the next row uses again.
@@ -137,7 +134,6 @@ impl DerefMut for Values<'_> {
     }
 }
 
-/// A value of either kind.
 #[derive(Clone, Debug)]
 pub(crate) enum Value {
     Float(f64),

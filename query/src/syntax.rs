@@ -31,7 +31,6 @@ pub use outline::outline_json;
 pub use parser::{SELECTORS_MAX, parse, parse_filter, parse_with};
 pub use pretty::pretty;
 
-/// An error in the text of a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ParseError {
     /// The text without the position.
@@ -51,7 +50,6 @@ impl std::fmt::Display for ParseError {
 impl std::error::Error for ParseError {}
 
 impl ParseError {
-    /// An error at byte `at` of `query`.
     pub(crate) fn new(query: &str, at: usize, message: impl Into<String>) -> ParseError {
         let (line, column) = line_column(query, at);
         ParseError { message: message.into(), line, column }

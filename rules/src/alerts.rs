@@ -34,7 +34,6 @@ pub enum AlertState {
 }
 
 impl AlertState {
-    /// Its name in `ALERTS` and in the API.
     pub fn as_str(self) -> &'static str {
         match self {
             AlertState::Inactive => "inactive",
@@ -47,7 +46,6 @@ impl AlertState {
 /// An alert. Its times are those of evaluations, in milliseconds since 1970.
 #[derive(Clone, Debug, Default)]
 pub struct Alert {
-    /// The expanded annotations.
     pub annotations: BTreeMap<String, String>,
     /// The last value of its series.
     pub value: f64,
@@ -55,7 +53,6 @@ pub struct Alert {
     pub active_ms: i64,
     /// Since when it fires.
     pub fired_ms: Option<i64>,
-    /// When it ended.
     pub resolved_ms: Option<i64>,
     /// Since when only `keep_firing_for` keeps it firing.
     pub kept_ms: Option<i64>,
@@ -70,13 +67,10 @@ pub struct Alert {
 /// What the series of an alert say of it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SavedAlert {
-    /// From [`ALERTS_FOR_STATE`].
     pub active_ms: i64,
-    /// From [`ALERTS_KEPT_SINCE`].
     pub kept_ms: Option<i64>,
 }
 
-/// Alerts by their labels.
 pub(crate) type Alerts = BTreeMap<Labels, Alert>;
 
 impl Alert {

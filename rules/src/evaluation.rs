@@ -21,7 +21,6 @@ mod takeover;
 /// Most bytes of labels and annotations of a rule's alerts.
 const ALERT_BYTES_MAX: usize = 32 << 20;
 
-/// The samples of one tenant.
 #[async_trait]
 pub trait Source: Sync {
     /// Runs an instant query.
@@ -71,9 +70,7 @@ pub struct TemplateFailures {
 #[derive(Clone, Debug, Default)]
 pub struct RuleState {
     alerts: Arc<Alerts>,
-    /// The series of the last result.
     series: Arc<BTreeSet<Labels>>,
-    /// The time of the last result.
     time_ms: Option<i64>,
     failures: TemplateFailures,
 }
@@ -84,7 +81,6 @@ impl RuleState {
         &self.alerts
     }
 
-    /// The series of its last result.
     pub fn series(&self) -> &BTreeSet<Labels> {
         &self.series
     }

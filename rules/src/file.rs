@@ -16,11 +16,9 @@ use crate::yaml::{documents, or_default, without_empty_items};
 pub struct RuleError {
     /// Line of the rule or group, from 1; 0 if the message has it, or if it is unknown.
     pub line: u64,
-    /// Name of the group.
     pub group: Option<String>,
     /// Number of the rule in its group, from 1, and its name.
     pub rule: Option<(usize, String)>,
-    /// The cause.
     pub message: String,
 }
 

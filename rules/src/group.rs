@@ -26,7 +26,6 @@ pub struct Group {
     pub interval_ms: Option<i64>,
     /// Queries and results are so much earlier than the evaluation.
     pub query_offset_ms: i64,
-    /// Most results of a rule.
     pub limit: Option<usize>,
     pub rules: Vec<Rule>,
     /// What it was made of.
@@ -46,7 +45,6 @@ pub struct Rule {
     pub labels: BTreeMap<String, String>,
     /// `None` for a recording rule.
     pub alerting: Option<Alerting>,
-    /// The matchers of each selector.
     selectors: Vec<Vec<Matcher>>,
     fixed: FixedLabels,
 }
@@ -135,7 +133,6 @@ impl Group {
         })
     }
 
-    /// Whether it has alerting rules.
     pub fn has_alerts(&self) -> bool {
         self.rules.iter().any(|rule| rule.alerting.is_some())
     }
@@ -190,7 +187,6 @@ impl Rule {
         (&self.name, self.alerting.is_some(), &self.labels)
     }
 
-    /// The names of the metrics that it writes.
     pub fn metrics(&self) -> Vec<&str> {
         match self.alerting {
             Some(_) => vec![ALERTS, ALERTS_FOR_STATE, ALERTS_KEPT_SINCE],

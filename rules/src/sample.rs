@@ -5,12 +5,10 @@ use std::sync::Arc;
 use proto::{FloatHistogram, Labels, STALE_NAN_BITS};
 use query::{QueryResult, ResultType};
 
-/// The value of a sample.
 #[derive(Clone, Debug)]
 pub enum Value {
     /// A float, or a stale marker.
     Float(f64),
-    /// A native histogram.
     Histogram(Arc<FloatHistogram>),
 }
 
@@ -34,7 +32,6 @@ pub struct Sample {
     pub value: Value,
 }
 
-/// The result of a rule's query.
 #[derive(Clone, Debug, Default)]
 pub struct Answer {
     pub samples: Vec<Sample>,

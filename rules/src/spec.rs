@@ -135,7 +135,6 @@ impl GroupSpec {
         self.author = author;
     }
 
-    /// The metadata that its recording rules declare.
     pub fn metadata(&self) -> impl Iterator<Item = MetadataEntry> {
         self.rules.iter().filter_map(|rule| {
             let metadata = rule.value.metadata.as_ref()?;

@@ -23,7 +23,6 @@ use context::Context;
 pub(crate) use formats::histogram_text;
 pub use functions::function_names;
 
-/// Longest template.
 const TEMPLATE_BYTES_MAX: usize = 16 << 10;
 /// Longest text that a template or one of its functions may make.
 const TEXT_BYTES_MAX: usize = 64 << 10;
@@ -56,7 +55,6 @@ impl Template {
         Ok(Template { text: text.to_owned(), engine, mistake: syntax::check(text).err() })
     }
 
-    /// The template as it was written.
     pub fn text(&self) -> &str {
         &self.text
     }

@@ -28,7 +28,6 @@ const EVALUATIONS_MAX: i64 = 1_000_000;
 const SAMPLES_MAX: usize = 20_000_000;
 
 impl TestFile {
-    /// Reads a file.
     pub fn read(text: &str) -> Result<TestFile, String> {
         let file: TestFile = documents(text)?.into_iter().next().unwrap_or_default();
         let order = &file.group_eval_order;
@@ -50,7 +49,6 @@ impl TestFile {
     }
 }
 
-/// How a test runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RunOptions {
     /// The test's `start_timestamp`, or 0.
@@ -61,7 +59,6 @@ pub struct RunOptions {
     pub debug: Option<fn(&str)>,
 }
 
-/// Series in memory.
 struct Store {
     series: Series,
     /// The last sample of each series, if it is a histogram.

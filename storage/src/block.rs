@@ -65,14 +65,12 @@ pub(crate) use writer::{MergedSymbols, MergedWriter, publish};
 /// Most chunk segments of a block.
 pub(crate) const SEGMENTS_MAX: usize = 100_000;
 
-/// Settings for reading blocks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReadOptions {
     /// Name of the external label that holds the tenant.
     pub tenant_label: String,
     /// How blocks of others are read. `None`: those that name no tenant are refused.
     pub foreign: Option<ForeignBlocks>,
-    /// Seed of the cluster's series ids.
     pub cluster_seed: u64,
 }
 
@@ -99,7 +97,6 @@ impl Block {
         Ok(Block { reader })
     }
 
-    /// Opens the block in a directory.
     pub fn open_dir(
         files: &dyn Files,
         dir: &Path,
@@ -120,7 +117,6 @@ impl Block {
         Block::open(meta, options, index, segments)
     }
 
-    /// The block's meta.
     pub fn meta(&self) -> &BlockMeta {
         &self.reader.meta
     }
@@ -177,7 +173,6 @@ impl Block {
         at_once(self.reader.label_names(selection, &BTreeSet::new()))
     }
 
-    /// Values of a label of the selected series.
     pub fn label_values(
         &self,
         name: &str,

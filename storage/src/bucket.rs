@@ -62,7 +62,6 @@ pub use verify::{Fault, verify_bucket};
 /// Where a node keeps copies of what the bucket has.
 #[derive(Clone)]
 pub struct CacheDir {
-    /// The disk.
     pub files: Arc<dyn Files>,
     /// A folder that has nothing else.
     pub dir: PathBuf,
@@ -70,7 +69,6 @@ pub struct CacheDir {
     pub blocking: Blocking,
 }
 
-/// Path of a block's file.
 pub(crate) fn object_path(ulid: Ulid, name: &str) -> ObjectPath {
     ObjectPath::from(format!("{ulid}/{name}"))
 }

@@ -160,12 +160,10 @@ impl Budget {
         self.state.lock().is_closed = true;
     }
 
-    /// Takes the bytes of these series.
     pub fn take_series(&self, series: &[SeriesChunks]) -> Result<(), StorageError> {
         self.take(series.iter().map(series_bytes).sum())
     }
 
-    /// Bytes of the whole budget.
     pub fn limit(&self) -> u64 {
         self.limit
     }

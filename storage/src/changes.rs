@@ -37,7 +37,6 @@ struct Change {
     last_ms: i64,
 }
 
-/// What has changed of a selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Changed {
     /// Stands for this moment in a later call.
@@ -69,7 +68,6 @@ impl ChangeLog {
         push(of_all, Change { token: *token, first_ms, last_ms });
     }
 
-    /// Records the floats and histograms of a record.
     pub(crate) fn add_record(&self, record: &SampleBatch) {
         if journal::planted!("cache-misses-writes") {
             return;

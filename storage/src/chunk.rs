@@ -60,7 +60,6 @@ pub enum ChunkError {
     Truncated {
         /// Number of the sample, from 0.
         sample: u16,
-        /// Number of samples in the chunk's header.
         samples: u16,
     },
     /// Over [`CHUNK_BYTES_MAX`].
@@ -68,19 +67,13 @@ pub enum ChunkError {
     TooLong(usize),
     /// An encoding that cannot be in this place, such as in a downsampled chunk.
     #[error("{} chunks (encoding {encoding}) are not supported here", encoding_name(*.encoding))]
-    Unsupported {
-        /// Its number.
-        encoding: u8,
-    },
+    Unsupported { encoding: u8 },
     /// An encoding that does not exist.
     #[error("the chunk encoding {0} is unknown")]
     Unknown(u8),
     /// Floats were wanted, and the chunk has none.
     #[error("{} chunks (encoding {encoding}) have no floats", encoding_name(*.encoding))]
-    NoFloats {
-        /// Its number.
-        encoding: u8,
-    },
+    NoFloats { encoding: u8 },
     /// The buckets of a histogram chunk make no sense.
     #[error("the chunk is damaged: {0}")]
     Histogram(#[from] HistogramError),
@@ -89,7 +82,6 @@ pub enum ChunkError {
     Aggregate(&'static str),
 }
 
-/// Prometheus' name of an encoding.
 fn encoding_name(encoding: u8) -> &'static str {
     match encoding {
         1 => "XOR",
@@ -103,7 +95,6 @@ fn encoding_name(encoding: u8) -> &'static str {
     }
 }
 
-/// Checks that chunks of this encoding have floats.
 fn check_floats(encoding: u8) -> Result<(), ChunkError> {
     match encoding {
         ENCODING_XOR => Ok(()),
@@ -136,12 +127,10 @@ impl XorEncoder {
         self.state.append(&mut self.bytes, timestamp_ms, value)
     }
 
-    /// Samples so far.
     pub fn samples(&self) -> u16 {
         self.state.samples
     }
 
-    /// The encoded chunk.
     pub fn finish(mut self) -> Bytes {
         self.bytes.resize(self.state.len_bytes(), 0);
         Bytes::from(self.bytes)

@@ -27,7 +27,6 @@ pub use plan::{CutPolicy, Due, plan, turn_ms};
 
 /// Where the blocks of a cut go, and what identifies them.
 pub struct CutTarget<'a> {
-    /// The disk for the blocks.
     pub files: Arc<dyn Files>,
     pub blocks: &'a LocalBlocks,
     pub node: NodeId,
@@ -35,15 +34,12 @@ pub struct CutTarget<'a> {
     pub epoch: Epoch,
     /// External labels except the tenant's: those of the replica and of the operator.
     pub labels: BTreeMap<String, String>,
-    /// Name of the external label with the tenant.
     pub tenant_label: &'a str,
-    /// Draws the ULID of a new block.
     pub draw_ulid: &'a mut dyn FnMut() -> Ulid,
     /// Whether the block of a tenant may be written now; see [`turn_ms`].
     pub has_turn: &'a dyn Fn(&TenantName) -> bool,
 }
 
-/// The blocks of a part after [`cut_part`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartBlocks {
     /// All durable blocks of the part, also those of earlier calls.

@@ -19,7 +19,6 @@ use crate::chunk::{
 use crate::head::{ENCODING_EXEMPLARS, exemplars_in};
 use crate::series::{Chunk, ChunkView};
 
-/// The tombstones of each tenant that has some.
 pub type TenantTombstones = BTreeMap<TenantName, Arc<Tombstones>>;
 
 /// Whether a block from `min_time` until before `max_time` may have samples under a tombstone.

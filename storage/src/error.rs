@@ -13,19 +13,13 @@ pub enum StorageError {
     Journal(#[from] journal::JournalError),
     /// A file operation failed. Durable data stays durable; retry later.
     #[error("{context}: {source}")]
-    Io {
-        /// The operation and its path.
-        context: String,
-        /// The error of the system.
-        source: io::Error,
-    },
+    Io { context: String, source: io::Error },
     /// Bytes on disk or in the bucket are damaged. They are never returned; repair them from
     /// another copy.
     #[error("{what} is damaged: {reason}")]
     Corrupt {
         /// The file or structure.
         what: String,
-        /// What is wrong with it.
         reason: String,
     },
     /// A chunk cannot be decoded; see [`crate::chunk::ChunkError`].
@@ -33,12 +27,7 @@ pub enum StorageError {
     Chunk(#[from] crate::chunk::ChunkError),
     /// An operation on the bucket failed. Retry later.
     #[error("{context}: {}", with_causes(.source))]
-    Bucket {
-        /// The operation and its object.
-        context: String,
-        /// The error of the bucket.
-        source: object_store::Error,
-    },
+    Bucket { context: String, source: object_store::Error },
     /// An argument or a setting is invalid. Never retry.
     #[error("{0}")]
     Invalid(String),
@@ -50,10 +39,7 @@ pub enum StorageError {
         "the query needs more than {limit} bytes (max_fetched_chunk_bytes_per_query, by default \
          half of --query.max-bytes); ask for fewer series or a shorter time"
     )]
-    OverBudget {
-        /// Bytes of the budget.
-        limit: u64,
-    },
+    OverBudget { limit: u64 },
     /// Other queries use the memory that this one needs. Retry later.
     #[error("queries use all the memory that they may (--query.max-bytes); try again later")]
     NoMemory,
@@ -62,7 +48,6 @@ pub enum StorageError {
     Limit {
         /// What is too many or too large.
         what: &'static str,
-        /// The limit's value.
         limit: u64,
         /// The flag that sets it, or "fixed".
         flag: &'static str,

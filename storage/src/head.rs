@@ -98,7 +98,6 @@ pub use tenants::Quota;
 pub use tested::TestedPairs;
 pub use windows::PartInfo;
 
-/// Directory of the journal within the head's.
 const JOURNAL_DIRECTORY: &str = "journal";
 
 /// A partition, and the buffer in which its frames are encoded.
@@ -129,7 +128,6 @@ pub struct Head {
     recovery: Recovery,
     replay_stats: ReplayStats,
     window_ms: i64,
-    /// Size of the journal's segments.
     segment_bytes: u64,
     /// [`Shared::journaled_bytes`] when the last finished checkpoint began.
     checkpointed_bytes: AtomicU64,
@@ -243,7 +241,6 @@ impl Head {
         self.partitions.len()
     }
 
-    /// Length of a window.
     pub fn window_ms(&self) -> i64 {
         self.window_ms
     }
@@ -270,7 +267,6 @@ impl Head {
         &self.shared.changes
     }
 
-    /// Free bytes of the disk, if known.
     pub fn disk_free_bytes(&self) -> Option<u64> {
         self.files.free_bytes(&self.dir)
     }
@@ -280,7 +276,6 @@ impl Head {
         &self.recovery
     }
 
-    /// Counters of the replay.
     pub fn replay_stats(&self) -> ReplayStats {
         self.replay_stats
     }

@@ -59,7 +59,6 @@ pub struct MergeJob {
     pub inputs: Vec<Ulid>,
     /// The identity of the result. No block may have it yet.
     pub ulid: Ulid,
-    /// The external labels of the result.
     pub labels: BTreeMap<String, String>,
     /// Whether the result gets `extensions.granary`.
     pub is_of_nodes: bool,
@@ -72,9 +71,7 @@ pub struct MergeJob {
 /// What a job may use.
 #[derive(Clone)]
 pub struct Workplace {
-    /// The bucket.
     pub store: Arc<dyn ObjectStore>,
-    /// The disk.
     pub files: Arc<dyn Files>,
     /// A folder for this job alone. It is emptied before, and removed after, also after an error.
     pub staging: PathBuf,
@@ -93,7 +90,6 @@ pub struct Workplace {
 pub struct MergeError {
     /// The input whose content in the bucket is the cause, if any.
     pub input: Option<Ulid>,
-    /// The cause.
     pub error: StorageError,
 }
 

@@ -67,7 +67,6 @@ pub(crate) const OBJSTORE_YAML_BYTES_MAX: usize = 64 << 10;
 pub struct Secret(String);
 
 impl Secret {
-    /// The text itself.
     pub(crate) fn reveal(&self) -> &str {
         &self.0
     }
@@ -79,32 +78,24 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The kind of store.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Provider {
     /// S3, or another store with its protocol.
     S3(S3Config),
-    /// A directory.
     Filesystem {
         /// Its path; created if missing.
         directory: PathBuf,
     },
-    /// Google Cloud Storage.
     Gcs {
-        /// Name of the bucket.
         bucket: String,
     },
-    /// Azure Blob Storage.
     Azure {
-        /// Name of the container.
         container: String,
     },
 }
 
-/// A checked configuration.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ObjstoreConfig {
-    /// The kind of store.
     pub provider: Provider,
     /// Path in the bucket for all objects; may be empty.
     pub prefix: String,
@@ -117,7 +108,6 @@ pub struct ObjstoreConfig {
     warnings: Vec<String>,
 }
 
-/// An open bucket.
 #[derive(Clone, Debug)]
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,

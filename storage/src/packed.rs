@@ -70,12 +70,10 @@ struct Entry {
 }
 
 impl PackedSeries {
-    /// The label pairs.
     pub fn pairs(&self) -> &PackedPairs {
         &self.pairs
     }
 
-    /// The series, group by group.
     pub fn groups(&self) -> &[PackedGroup] {
         &self.groups
     }
@@ -130,12 +128,10 @@ impl PackedSeries {
         self.groups.iter_mut().for_each(|group| group.external_labels = labels.to_vec());
     }
 
-    /// Number of series.
     pub fn len(&self) -> usize {
         self.groups.iter().map(PackedGroup::len).sum()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -186,17 +182,14 @@ impl PackedSeries {
 }
 
 impl PackedPairs {
-    /// Number of pairs.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// Bytes of all pairs.
     pub fn bytes(&self) -> usize {
         self.bytes.len() + size_of_val(self.ends.as_slice())
     }
@@ -207,7 +200,6 @@ impl PackedPairs {
         self.bytes() + self.len() * NUMBER_BYTES
     }
 
-    /// A pair as a label set.
     pub fn pair(&self, number: u32) -> Labels {
         labels(Bytes::copy_from_slice(self.bytes_of(number)))
     }
@@ -237,13 +229,11 @@ impl PackedPairs {
         })
     }
 
-    /// The values of the pairs with this name.
     pub fn values_of(&self, name: &str) -> impl Iterator<Item = &str> {
         let named = self.raw_texts().filter(move |[own, _]| *own == name.as_bytes());
         named.map(|[_, value]| text(value))
     }
 
-    /// The pairs with this name.
     fn numbers_of(&self, name: &str) -> Vec<u32> {
         let all = (0..).zip(self.raw_texts());
         all.filter(|(_, [own, _])| *own == name.as_bytes()).map(|(number, _)| number).collect()
@@ -290,7 +280,6 @@ fn labels(canonical: Bytes) -> Labels {
 }
 
 impl PackedGroup {
-    /// The tenant of all series.
     pub fn tenant(&self) -> &TenantName {
         &self.tenant
     }
@@ -311,12 +300,10 @@ impl PackedGroup {
         &self.external_labels
     }
 
-    /// Number of series.
     pub fn len(&self) -> usize {
         self.series.len()
     }
 
-    /// Whether there is none.
     pub fn is_empty(&self) -> bool {
         self.series.is_empty()
     }
@@ -328,7 +315,6 @@ impl PackedGroup {
         &self.numbers[start..self.series[index].numbers_end]
     }
 
-    /// Id of series `index`.
     pub fn id(&self, index: usize) -> SeriesId {
         self.series[index].id
     }
@@ -344,7 +330,6 @@ impl PackedGroup {
         })
     }
 
-    /// Bytes of the chunks of series `index`.
     #[inline]
     pub fn chunk_bytes(&self, index: usize) -> usize {
         self.chunks_of(index).iter().map(|chunk| chunk.bytes.len()).sum()

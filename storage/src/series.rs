@@ -42,23 +42,19 @@ impl Chunk {
         self.view().overlaps(start_ms, end_ms)
     }
 
-    /// The chunk with borrowed bytes.
     pub fn view(&self) -> ChunkView<'_> {
         let Chunk { min_ms, max_ms, encoding, data } = self;
         ChunkView { min_ms: *min_ms, max_ms: *max_ms, encoding: *encoding, data }
     }
 }
 
-/// A [`Chunk`] with borrowed bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ChunkView<'a> {
     /// Timestamp of the first sample.
     pub min_ms: i64,
     /// Timestamp of the last sample, inclusive.
     pub max_ms: i64,
-    /// Prometheus' number of the encoding.
     pub encoding: u8,
-    /// The encoded bytes.
     pub data: &'a [u8],
 }
 
@@ -72,9 +68,7 @@ impl ChunkView<'_> {
 /// One series and its chunks, ordered by `min_ms`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SeriesChunks {
-    /// The tenant that the series belongs to.
     pub tenant: TenantName,
-    /// The series' id in its cluster.
     pub id: SeriesId,
     /// The series' labels, without tenant and replica labels.
     pub labels: Labels,
@@ -154,7 +148,6 @@ impl Selection {
         Selection { start_ms, end_ms: self.end_ms.saturating_add(after_ms), ..self.clone() }
     }
 
-    /// Whether a tenant is selected.
     pub fn takes_tenant(&self, tenant: &TenantName) -> bool {
         self.tenants.iter().all(|matcher| matcher.matches(tenant.as_str()))
     }

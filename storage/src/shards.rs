@@ -13,36 +13,30 @@ use serde::{Deserialize, Serialize};
 pub const SHARDS: u32 = 512;
 const WORDS: usize = SHARDS as usize / 64;
 
-/// Some of a tenant's shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardSet([u64; WORDS]);
 
 impl ShardSet {
     pub const ALL: ShardSet = ShardSet([u64::MAX; WORDS]);
 
-    /// Whether a shard is in the set.
     #[inline]
     pub fn has(&self, shard: u32) -> bool {
         self.0[shard as usize / 64] >> (shard % 64) & 1 == 1
     }
 
-    /// Adds a shard.
     #[inline]
     pub fn insert(&mut self, shard: u32) {
         self.0[shard as usize / 64] |= 1 << (shard % 64);
     }
 
-    /// Adds the shards of another set.
     pub fn add(&mut self, other: &ShardSet) {
         self.0.iter_mut().zip(other.0).for_each(|(own, other)| *own |= other);
     }
 
-    /// Whether both sets have a shard in common.
     pub fn meets(&self, other: &ShardSet) -> bool {
         self.0.iter().zip(other.0).any(|(own, other)| own & other != 0)
     }
 
-    /// The number of shards.
     pub fn count(&self) -> u32 {
         self.0.iter().map(|word| word.count_ones()).sum()
     }
@@ -53,17 +47,14 @@ impl ShardSet {
     }
 }
 
-/// Shards of all tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shards {
-    /// The shards of some tenants.
     pub by_tenant: BTreeMap<TenantName, ShardSet>,
     /// The shards of each other tenant.
     pub of_others: ShardSet,
 }
 
 impl Shards {
-    /// The shards of a tenant.
     pub fn of(&self, tenant: &TenantName) -> &ShardSet {
         self.by_tenant.get(tenant).unwrap_or(&self.of_others)
     }

@@ -9,7 +9,6 @@ use ulid::Ulid;
 /// The size and time range of some blocks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Amount {
-    /// Their number.
     pub blocks: u64,
     /// Bytes of their indexes and chunks.
     pub bytes: u64,
@@ -20,7 +19,6 @@ pub struct Amount {
 }
 
 impl Amount {
-    /// Counts one more block.
     pub fn add_block(&mut self, times_ms: std::ops::Range<i64>, bytes: u64) {
         let is_first = self.blocks == 0;
         self.from_ms = if is_first { times_ms.start } else { self.from_ms.min(times_ms.start) };
@@ -36,7 +34,6 @@ pub struct Shortening {
     pub tenant: TenantName,
     /// How far their deletion has come.
     pub stage: ShorteningStage,
-    /// The blocks.
     pub amount: Amount,
     /// When the delete delay of the first one ends, milliseconds since 1970.
     pub due_ms: i64,

@@ -14,7 +14,6 @@ const SPANS_MAX: usize = 64;
 /// gap that is shorter than its default lookback.
 const GAP_MS_MAX: i64 = 5 * 60 * 1_000;
 
-/// The blocks of each tenant.
 pub type Timeline = BTreeMap<TenantName, Vec<BlockSummary>>;
 
 /// Whether a block holds its place.
@@ -23,18 +22,14 @@ pub type Timeline = BTreeMap<TenantName, Vec<BlockSummary>>;
 pub enum BlockState {
     /// It can be read, and stays.
     Ok,
-    /// It is marked for deletion.
     Marked,
     /// It cannot be read.
     Damaged,
 }
 
-/// Time and size of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BlockSummary {
-    /// The block.
     pub ulid: Ulid,
-    /// The block as a span.
     pub span: Span,
     pub state: BlockState,
 }
@@ -44,11 +39,9 @@ pub struct BlockSummary {
 pub struct Span {
     /// The time that each sample stands for; 0 if they are raw.
     pub resolution_ms: i64,
-    /// First time.
     pub from_ms: i64,
     /// End, exclusive.
     pub to_ms: i64,
-    /// Number of blocks.
     pub blocks: u64,
     /// Size of their files.
     pub bytes: u64,
@@ -57,7 +50,6 @@ pub struct Span {
 }
 
 impl BlockSummary {
-    /// The summary of a block on a disk.
     pub fn of(meta: &BlockMeta, state: BlockState) -> BlockSummary {
         let files = meta.thanos.iter().flat_map(|thanos| &thanos.files);
         let span = Span {

@@ -89,7 +89,6 @@ impl Trust {
     }
 }
 
-/// The certificates in the PEM of the setting `key`.
 pub fn certificates(key: &str, text: &str) -> Result<Certificates, String> {
     let all = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let all =

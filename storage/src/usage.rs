@@ -30,9 +30,7 @@ pub struct Grouping {
 /// The series of a block with one value of the label.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Group {
-    /// The label's value.
     pub value: String,
-    /// The number of series.
     pub series: u64,
     /// Their chunks, and their share of the index.
     pub bytes: u64,

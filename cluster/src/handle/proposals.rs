@@ -31,7 +31,6 @@ impl Cluster {
         self.membership.propose(command).await
     }
 
-    /// Proposes a change of the deletions of series.
     pub async fn change_deletions(&self, change: DeletionChange) -> Result<Answer> {
         self.membership.propose(Change::DeleteSeries(change)).await
     }
@@ -88,7 +87,6 @@ impl Cluster {
         self.apply_parts(restore, parts).await
     }
 
-    /// Proposes a change of the custody of the bucket.
     pub async fn change_custody(&self, change: CustodyChange) -> Result<Answer> {
         self.membership.propose(Change::Custody(change)).await
     }

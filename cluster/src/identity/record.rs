@@ -15,19 +15,15 @@ const FORMER_MAX: usize = 16;
 /// A node's promise to be a founder of this cluster and of no other.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promise {
-    /// The cluster that is being founded.
     #[serde(with = "hex_id")]
     pub cluster: ClusterId,
-    /// The node that founds it.
     pub candidate: NodeId,
     /// All nodes that were asked for the promise.
     pub founders: Vec<NodeId>,
 }
 
-/// A cluster that this node founds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Founding {
-    /// The cluster that is being founded.
     #[serde(with = "hex_id")]
     pub cluster: ClusterId,
     /// The founders and their addresses, this node included.
@@ -49,7 +45,6 @@ pub struct Question {
 /// The JSON of a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Record {
-    /// Id of this node, drawn once.
     pub node_id: NodeId,
     /// Advanced at each start, before each vote, and every few seconds.
     #[serde(rename = "life")]
@@ -64,10 +59,8 @@ pub struct Record {
     /// The claim that the disk is an old copy, until other nodes confirm or deny it.
     #[serde(default)]
     pub question: Option<Question>,
-    /// The cluster that the node belongs to.
     #[serde(with = "hex_cluster_id")]
     pub cluster_id: Option<ClusterId>,
-    /// The promise that the node gave.
     pub promise: Option<Promise>,
     /// The cluster that the node founds or founded.
     pub founding: Option<Founding>,
@@ -111,12 +104,10 @@ impl Record {
         self.has_left = true;
     }
 
-    /// Bytes of a slot.
     pub fn encode(&self) -> std::io::Result<Vec<u8>> {
         Ok(serde_json::to_vec_pretty(self)?)
     }
 
-    /// Reads a slot.
     pub fn decode(bytes: &[u8]) -> serde_json::Result<Record> {
         serde_json::from_slice(bytes)
     }
@@ -130,7 +121,6 @@ pub(crate) struct Incarnations {
 }
 
 impl Incarnations {
-    /// Starts with the incarnations of the identity file.
     pub fn new(known: BTreeMap<NodeId, Incarnation>) -> Incarnations {
         Incarnations { known: Mutex::new(known), increased: Notify::new() }
     }

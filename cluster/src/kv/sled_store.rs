@@ -19,7 +19,6 @@ use super::{KeyValue, Op, Pairs, check};
 const MANIFEST_KEY: &[u8] = b"m";
 /// Prefix of user keys.
 const USER_PREFIX: u8 = b'u';
-/// Format of the values.
 const FORMAT_VERSION: u8 = 1;
 /// Bytes before a payload.
 const VALUE_HEADER_BYTES: usize = 5;
@@ -28,7 +27,6 @@ const CACHE_BYTES_MAX: u64 = 8 << 20;
 /// Most folders of damaged stores that are kept.
 const BROKEN_FOLDERS_MAX: usize = 3;
 
-/// A [`KeyValue`] over sled.
 pub struct SledStore {
     db: sled::Db,
     manifest: Mutex<Manifest>,
@@ -201,7 +199,6 @@ impl KeyValue for SledStore {
     }
 }
 
-/// Opens sled and compares everything in it with its manifest.
 fn open_checked(folder: &Path) -> io::Result<(sled::Db, Manifest)> {
     let config = sled::Config::new().path(folder).flush_every_ms(None);
     let db = config.cache_capacity(CACHE_BYTES_MAX).open()?;

@@ -134,12 +134,10 @@ impl Heartbeats {
         }
     }
 
-    /// Number of the last round.
     pub fn round(&self) -> u64 {
         self.round
     }
 
-    /// Records a node's answer.
     pub fn hear(&mut self, id: NodeId, round: u64, now: Instant, answer: &HeartbeatReply) {
         if let Some(known) = answer.known {
             let stood = Duration::from_millis(known.stood_ms);
@@ -283,7 +281,6 @@ impl Heartbeats {
         }
     }
 
-    /// Whether a quorum of the voters answered the last round.
     pub fn answered_last_round(&self, voters: &Voters) -> bool {
         voters.is_quorum(|id| self.heard.get(id).is_some_and(|h| h.round >= self.round))
     }

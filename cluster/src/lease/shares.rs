@@ -42,7 +42,6 @@ pub struct Share {
 /// What a node needs of a limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Need {
-    /// The whole limit.
     pub limit: u64,
     /// If a node uses one more, the cluster may use so many more.
     pub copies: u64,

@@ -18,7 +18,6 @@ use crate::error::{ClusterError, Result};
 
 /// Stream of the Raft log within its journal.
 pub(crate) const STREAM: u32 = 0;
-/// Format of the frames.
 const VERSION: u8 = 1;
 const KIND_VOTE: u8 = 1;
 const KIND_COMMITTED: u8 = 2;
@@ -26,10 +25,8 @@ const KIND_ENTRY: u8 = 3;
 const KIND_TRUNCATE: u8 = 4;
 const KIND_IMAGE: u8 = 5;
 
-/// The log in memory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct LogImage {
-    /// The last vote.
     pub vote: Option<Vote>,
     /// The last entry known to be committed.
     pub committed: Option<LogId>,
@@ -87,42 +84,34 @@ impl LogImage {
     }
 }
 
-/// One frame.
 #[derive(Debug)]
 pub enum Frame {
     /// The node voted, or saw a new term.
     Vote(Vote),
     /// Entries up to here are committed.
     Committed(Option<LogId>),
-    /// An entry was appended.
     Entry(Box<Entry>),
     /// Entries from this index on were removed.
     Truncate(u64),
-    /// The whole log.
     Image(Box<LogImage>),
 }
 
-/// Bytes of a vote frame.
 pub(crate) fn vote(vote: &Vote) -> io::Result<Vec<u8>> {
     encode(KIND_VOTE, vote)
 }
 
-/// Bytes of a committed frame.
 pub(crate) fn committed(id: &Option<LogId>) -> io::Result<Vec<u8>> {
     encode(KIND_COMMITTED, id)
 }
 
-/// Bytes of an entry frame.
 pub(crate) fn entry(entry: &Entry) -> io::Result<Vec<u8>> {
     encode(KIND_ENTRY, entry)
 }
 
-/// Bytes of a truncate frame.
 pub(crate) fn truncate(index: u64) -> io::Result<Vec<u8>> {
     encode(KIND_TRUNCATE, &index)
 }
 
-/// Bytes of an image frame.
 pub(crate) fn image(image: &LogImage) -> io::Result<Vec<u8>> {
     encode(KIND_IMAGE, image)
 }
@@ -156,7 +145,6 @@ fn parse<T: DeserializeOwned>(json: &[u8]) -> std::result::Result<T, String> {
     serde_json::from_slice(json).map_err(|e| e.to_string())
 }
 
-/// Collects the frames of a replay.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
     frames: Vec<(Position, Frame)>,
@@ -209,7 +197,6 @@ impl Replay {
     }
 }
 
-/// Result of a replay.
 #[derive(Debug)]
 pub(crate) struct Replayed {
     /// The log up to the first damage, with the last vote.

@@ -41,7 +41,6 @@ pub(crate) const FULL_DISK_RETRY: Duration = Duration::from_millis(200);
 /// The file of the mark, beside the journal's directory.
 const MARK_NAME: &str = "acknowledged";
 
-/// Settings of the log's journal.
 #[derive(Clone, Copy, Debug)]
 pub struct LogOptions {
     /// Size of a segment file. An image of the log must fit into half of it.
@@ -163,7 +162,6 @@ impl RaftLog {
         *self.shared.image.lock() == LogImage::default()
     }
 
-    /// Reads the log in memory.
     pub(super) fn with_image<T>(&self, look: impl FnOnce(&LogImage) -> T) -> T {
         look(&self.shared.image.lock())
     }

@@ -14,7 +14,6 @@ use super::types::{LogId, Vote};
 /// last.
 pub type Term = (u64, NodeId);
 
-/// An entry of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct EntryId {
     /// The term in which it was written.
@@ -39,14 +38,12 @@ pub struct LogPosition {
     pub purged: Option<u64>,
 }
 
-/// Summary of a node's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct LogOutline {
     /// The entries that are not purged, in order.
     pub entries: Vec<EntryId>,
     /// The voters of the last membership, committed or not.
     pub voters: BTreeSet<NodeId>,
-    /// Whether the voters are changing.
     pub is_joint: bool,
 }
 

@@ -73,12 +73,10 @@ impl Machine {
         })
     }
 
-    /// The applied state now.
     pub fn state(&self) -> Arc<ClusterState> {
         self.published.borrow().clone()
     }
 
-    /// Changes of the applied state.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterState>> {
         self.published.subscribe()
     }
@@ -88,7 +86,6 @@ impl Machine {
         self.index.subscribe()
     }
 
-    /// The last applied membership.
     pub fn membership(&self) -> StoredMembership {
         self.applied.lock().membership.clone()
     }
@@ -147,7 +144,6 @@ fn index_of(id: &Option<LogId>) -> u64 {
     id.map_or(0, |id| id.index)
 }
 
-/// Applies one entry to the next state.
 pub(super) fn apply_entry(next: &mut Applied, entry: &Entry) -> Answer {
     next.log_id = Some(entry.log_id);
     match &entry.payload {

@@ -22,9 +22,7 @@ const KIND: SlotKind = SlotKind { magic: b"GRAK", slot_bytes: 4096 };
 /// The vote and the last entry that were acknowledged.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The last vote.
     pub vote: Option<Vote>,
-    /// The last entry.
     pub last: Option<LogId>,
 }
 

@@ -27,7 +27,6 @@ const LINK_BYTES_PER_S_MIN: u32 = 125_000;
 /// A snapshot on the wire; its image follows.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotMessage {
-    /// The leader's vote.
     pub vote: Vote,
     /// The last entry and the membership of the image.
     pub meta: SnapshotMeta,
@@ -73,7 +72,6 @@ impl AppendResponse {
 /// Makes connections to members.
 #[derive(Clone, Debug)]
 pub struct Network {
-    /// Makes the calls.
     pub peers: Arc<Peers>,
 }
 
@@ -86,7 +84,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     }
 }
 
-/// A connection to one member.
 #[derive(Debug)]
 pub struct Connection {
     peers: Arc<Peers>,

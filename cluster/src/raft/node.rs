@@ -40,15 +40,11 @@ const MISSING_MAX: u64 = 8;
 /// Longest time that a shutdown waits for Raft.
 const SHUTDOWN_MAX: Duration = Duration::from_secs(5);
 
-/// What the Raft node needs.
 pub struct RaftDeps {
-    /// The disk.
     pub files: Arc<dyn Files>,
     /// Cache of the applied state.
     pub kv: Arc<dyn KeyValue>,
-    /// Runs blocking work.
     pub blocking: Blocking,
-    /// Connections to other nodes.
     pub peers: Arc<Peers>,
     /// Seed of all randomness, a new one at each start.
     pub seed: u64,
@@ -58,12 +54,7 @@ pub struct RaftDeps {
 #[derive(Debug)]
 pub enum Written {
     /// Applied as entry `index`.
-    Applied {
-        /// The answer of the state machine.
-        answer: Answer,
-        /// Index of its entry.
-        index: u64,
-    },
+    Applied { answer: Answer, index: u64 },
     /// Not written, because this node does not lead. Has the leader, if known.
     NotLeader(Option<NodeId>),
     /// The command may or may not be applied.
@@ -137,12 +128,10 @@ impl RaftNode {
         }
     }
 
-    /// The applied state now.
     pub fn state(&self) -> Arc<ClusterState> {
         self.machine.state()
     }
 
-    /// Changes of the applied state.
     pub fn watch(&self) -> watch::Receiver<Arc<ClusterState>> {
         self.machine.watch()
     }
@@ -170,7 +159,6 @@ impl RaftNode {
         self.log.standing().vote.0
     }
 
-    /// The term and the leader, as far as this node knows.
     pub(crate) fn term_and_leader(&self) -> (u64, Option<NodeId>) {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -185,7 +173,6 @@ impl RaftNode {
         Voters::new(sets.map(|set| set.iter().copied().map(NodeId).collect()).collect())
     }
 
-    /// The voters of the last membership that this node applied.
     pub(crate) fn applied_voters(&self) -> BTreeSet<NodeId> {
         self.machine.membership().voter_ids().map(NodeId).collect()
     }
@@ -212,7 +199,6 @@ impl RaftNode {
         nodes.map(|(id, peer)| (NodeId(*id), peer.address.clone())).collect()
     }
 
-    /// The position of the node's log.
     pub fn standing(&self) -> LogPosition {
         let standing = self.log.standing();
         let metrics = self.raft.server_metrics();
@@ -285,7 +271,6 @@ impl RaftNode {
         changed.map(|_| ()).map_err(|e| ClusterError::Unavailable(e.to_string()))
     }
 
-    /// Answers a call of Raft.
     pub async fn handle(
         &self,
         method: Method,

@@ -28,7 +28,6 @@ const STATE_OF_0_4: u32 = 8;
 pub struct Applied {
     /// Last applied entry.
     pub log_id: Option<LogId>,
-    /// Last applied membership.
     pub membership: StoredMembership,
     pub state: Arc<ClusterState>,
 }
@@ -52,12 +51,10 @@ impl Applied {
         }
     }
 
-    /// Raft's description of a snapshot of this state.
     pub fn meta(&self) -> SnapshotMeta {
         SnapshotMeta { last_log_id: self.log_id, last_membership: self.membership.clone() }
     }
 
-    /// A snapshot of this state.
     pub fn snapshot(&self) -> io::Result<Snapshot> {
         let mut image = self.encode()?;
         if self.state.version > STATE_OF_0_4 {

@@ -15,7 +15,6 @@ use crate::state::{Answer, Change};
 pub type Rt = openraft_rt::deterministic_rng::DeterministicRng<openraft_rt_tokio::TokioRuntime>;
 
 openraft::declare_raft_types!(
-    /// The types of this cluster's Raft.
     pub TypeConfig: D = Change, R = Answer, Node = Peer, AsyncRuntime = Rt,
 );
 
@@ -23,13 +22,11 @@ openraft::declare_raft_types!(
 pub type LogId = al::LogIdOf<TypeConfig>;
 /// Term and candidate.
 pub type Vote = al::VoteOf<TypeConfig>;
-/// One entry of the log.
 pub type Entry = al::EntryOf<TypeConfig>;
 /// A membership and the entry that made it.
 pub type StoredMembership = al::StoredMembershipOf<TypeConfig>;
 /// Last entry and membership of a snapshot.
 pub type SnapshotMeta = al::SnapshotMetaOf<TypeConfig>;
-/// A whole encoded snapshot.
 pub type SnapshotData = std::io::Cursor<Vec<u8>>;
 /// A snapshot with its last entry and membership.
 pub type Snapshot = al::SnapshotOf<TypeConfig, SnapshotData>;
@@ -37,7 +34,6 @@ pub type Snapshot = al::SnapshotOf<TypeConfig, SnapshotData>;
 /// Deadline for sending and installing a snapshot.
 const SNAPSHOT_DEADLINE_MS: u64 = 10_000;
 
-/// A node in Raft's membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
     /// `host:port` of its gRPC edge when it was added. The cluster's state has the current one.

@@ -457,7 +457,6 @@ fn check_replication_factor(copies: u32) -> Outcome {
     }
 }
 
-/// Checks the settings of a ring.
 pub(crate) fn check_spec(spec: &HashringSpec) -> Outcome {
     check_name("hashring name", &spec.name)?;
     let copies = spec.replication_factor;

@@ -10,11 +10,9 @@ use super::{
     StoredGroup,
 };
 
-/// A backup of the agreed state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Backup {
-    /// The label that names the tenant of a block.
     pub tenant_label: Option<String>,
     /// The replication factor of each hashring.
     pub hashrings: BTreeMap<String, u32>,
@@ -73,9 +71,7 @@ pub enum Gap {
     HashringsFile,
     /// The nodes have another bucket retention.
     Retention,
-    /// A rule group is missing.
     RuleGroup {
-        /// Its name.
         key: GroupKey,
         /// Whether it came from a file, and not from the API.
         from_file: bool,

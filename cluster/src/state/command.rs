@@ -23,7 +23,6 @@ pub enum Command {
     Found {
         #[serde(with = "crate::identity::hex_cluster_id")]
         cluster_id: Option<ClusterId>,
-        /// Seed of all series ids.
         cluster_seed: Secret,
         /// Nodes that must have registered before a ring gets a table.
         founders: BTreeSet<NodeId>,
@@ -43,34 +42,22 @@ pub enum Command {
         tenant: String,
     },
     /// Marks a ring as used before its first write is acked: its table is no longer made anew.
-    MarkRingUsed {
-        /// The ring.
-        hashring: String,
-    },
+    MarkRingUsed { hashring: String },
     /// Marks a silent node as lost, because a younger node has its name. Only logs of
     /// [version](ClusterState::version) 0 have it.
-    MarkLost {
-        /// The silent node.
-        node: NodeId,
-    },
+    MarkLost { node: NodeId },
     /// Raises the [version](ClusterState::version) of the agreed state.
     RaiseVersion {
-        /// The new version.
         version: u32,
         /// Times of samples that may be on disks only.
         unshipped: Times,
     },
     /// Lets a ring that is marked as used take writes.
-    OpenRing {
-        /// The ring.
-        hashring: String,
-    },
+    OpenRing { hashring: String },
     /// Moves a member from one state to another. Does nothing if it has another state by now.
     Step {
-        /// The member.
         node: NodeId,
         from: MemberState,
-        /// Its next state.
         to: MemberState,
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
@@ -84,14 +71,12 @@ pub enum Command {
     },
     /// A replica has uploaded everything that it had when it applied an entry.
     Flushed {
-        /// The replica.
         node: NodeId,
         /// The entry with the [`Command::Flush`] that it knew last.
         flush: u64,
     },
     /// Removes a member whose samples are in the bucket.
     Remove {
-        /// The member.
         node: NodeId,
         /// Its state. The command does nothing if it has another one by now.
         from: MemberState,
@@ -99,27 +84,21 @@ pub enum Command {
         last_ms: i64,
     },
     /// Accepts that samples of a ring are gone: answers no longer warn of it.
-    AcceptLoss {
-        /// The ring.
-        hashring: String,
-    },
+    AcceptLoss { hashring: String },
     /// Damage took samples from a replica's disk.
     Damaged {
-        /// The replica.
         node: NodeId,
         /// Times of samples that may be on disks only.
         unshipped: Times,
     },
     /// The bucket has what a damaged replica lacks.
     Healed {
-        /// The replica.
         node: NodeId,
         /// The entry with its report. The command does nothing if there is a newer one.
         damage: u64,
     },
     /// Changes how many copies a ring keeps of each new sample.
     SetCopies {
-        /// The ring.
         hashring: String,
         /// Owners of each shard.
         replication_factor: u32,
@@ -128,14 +107,12 @@ pub enum Command {
     },
     /// Tells all replicas of a ring to upload what they have, because acks need more copies now.
     FlushRing {
-        /// The ring.
         hashring: String,
         /// The entry that began the change. The command does nothing if there is a newer one.
         since: u64,
     },
     /// Ends a change of the copies that an ack needs.
     SettleCopies {
-        /// The ring.
         hashring: String,
         /// The entry that began the change. The command does nothing if there is a newer one.
         since: u64,
@@ -144,34 +121,18 @@ pub enum Command {
     },
     /// Removes a ring that has neither nodes nor tenants, and no samples that are only in the
     /// bucket for it.
-    RemoveRing {
-        /// The ring.
-        hashring: String,
-    },
+    RemoveRing { hashring: String },
     /// Says how blocks of others are read.
     SetForeignBlocks {
         /// `None` leaves out those that name no tenant.
         foreign: Option<ForeignBlocks>,
     },
     /// Replaces the list of the bucket's blocks. The command does nothing if there is a newer one.
-    ListBucket {
-        /// The new list.
-        list: BucketList,
-    },
+    ListBucket { list: BucketList },
     /// Records the flags of a member.
-    ReportSettings {
-        /// The member.
-        node: NodeId,
-        /// Its flags.
-        settings: NodeSettings,
-    },
+    ReportSettings { node: NodeId, settings: NodeSettings },
     /// A member has marked a bucket as the cluster's. From now on every node needs one.
-    UseBucket {
-        /// The member.
-        node: NodeId,
-        /// Who sees the bucket.
-        kind: BucketKind,
-    },
+    UseBucket { node: NodeId, kind: BucketKind },
     /// An operator has claimed a bucket, which may lack what nodes have uploaded.
     ClaimBucket,
     /// An operator lets the cluster go on without its bucket.
@@ -185,9 +146,7 @@ pub enum Command {
     },
     /// An operator hands the blocks of others over to the cluster's jobs.
     OwnBucket,
-    /// An operator deletes all samples of a tenant.
     DeleteTenant {
-        /// Exact name.
         tenant: String,
         /// Number of its last deletion, or 0. The command does nothing if there is a newer one.
         after: u64,
@@ -201,13 +160,9 @@ pub enum Command {
         number: u64,
     },
     /// The bucket has no block left of the tenant of a deletion.
-    LeftBucket {
-        /// The deletion.
-        number: u64,
-    },
+    LeftBucket { number: u64 },
     /// Lets the name of a deleted tenant take writes again.
     EndDeletion {
-        /// The deletion.
         number: u64,
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
@@ -216,23 +171,15 @@ pub enum Command {
     /// [must wait](ClusterState::why_routes_wait).
     SetFileRoutes { routes: FileRoutes },
     /// Records whether a member can evaluate rules, and which rule files it has.
-    ReportRuler {
-        /// The member.
-        node: NodeId,
-        report: RulerReport,
-    },
+    ReportRuler { node: NodeId, report: RulerReport },
     /// Adds or replaces a group of the API.
     SetRuleGroup {
-        /// Its name.
         key: GroupKey,
-        /// Its rules.
         packed: Arc<str>,
-        /// Most groups of its tenant.
         groups_max: u64,
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
     },
-    /// Removes groups of the API.
     RemoveRules {
         tenant: String,
         namespace: String,
@@ -374,7 +321,6 @@ impl fmt::Display for Command {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Registration {
     pub id: NodeId,
-    /// Name that its operator gave it.
     pub name: String,
     /// `host:port` of its gRPC edge.
     pub address: String,
@@ -398,14 +344,11 @@ pub struct HashringSpec {
     pub replication_factor: u32,
     /// Durable copies that an ack needs. `None`: by the replication factor.
     pub ack_copies: Option<u32>,
-    /// Number of shards.
     pub shards: u32,
 }
 
-/// Answer of the state machine to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// The command was applied.
     Done,
     /// The command was refused for this reason; nothing changed.
     Refused(String),

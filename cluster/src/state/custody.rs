@@ -44,7 +44,6 @@ impl Run {
 /// The imported and adopted blocks of a list. No disk has their samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Imports {
-    /// The times of their samples.
     pub times: Times,
     /// Changes when they do.
     pub digest: u64,
@@ -68,7 +67,6 @@ pub enum CustodyChange {
         after: Option<Run>,
         /// The run and the generation of the heartbeat in the bucket.
         found: Option<(Run, u64)>,
-        /// The new one.
         run: Run,
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
@@ -93,15 +91,10 @@ pub enum CustodyChange {
     RestartDelays {
         /// Cluster time, milliseconds since 1970.
         time_ms: i64,
-        /// The delete delay.
         delay_ms: i64,
     },
     /// The last deletion of a tenant no longer applies to blocks that turn up in the bucket.
-    KeepLateBlocks {
-        tenant: String,
-        /// When that deletion began.
-        began_ms: i64,
-    },
+    KeepLateBlocks { tenant: String, began_ms: i64 },
     /// Records the imported and adopted blocks of the newest list.
     NoteImports(Option<Imports>),
     /// A node runs on an old disk, and nothing can make up for what it lacks.
@@ -159,7 +152,6 @@ impl Custody {
 }
 
 impl ClusterState {
-    /// The current run.
     pub fn run(&self) -> Option<Run> {
         self.custody.run
     }

@@ -65,7 +65,6 @@ pub struct CutoffTerms {
     pub now_ms: i64,
     /// The same by a clock that never jumps ahead.
     pub guarded_ms: i64,
-    /// The delete delay.
     pub delay_ms: i64,
 }
 
@@ -345,7 +344,6 @@ impl ClusterState {
         all.filter(move |tombstone| max_time <= tombstone.end_ms + 1)
     }
 
-    /// Whether any tenant has cutoffs.
     pub fn has_cutoffs(&self) -> bool {
         !self.cutoffs.is_empty()
     }

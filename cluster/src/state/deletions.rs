@@ -113,7 +113,6 @@ impl ClusterState {
         &self.deletions.tenants
     }
 
-    /// Whether a tenant's deletion is under way.
     pub fn is_deleting(&self, tenant: &str) -> bool {
         self.deletions().get(tenant).is_some_and(|deletion| deletion.ended_ms.is_none())
     }
@@ -157,7 +156,6 @@ impl ClusterState {
         self.deletions().iter().filter(move |(_, deletion)| deletion.number > cleared)
     }
 
-    /// The members that a deletion waits for.
     pub fn uncleared(&self, deletion: &Deletion) -> impl Iterator<Item = NodeId> {
         let present = self.members.keys().copied().filter(|id| !self.is_lost(*id));
         present.filter(|id| self.deletions.cleared_by(*id) < deletion.number)

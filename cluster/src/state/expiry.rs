@@ -40,7 +40,6 @@ pub struct JobTrouble {
 pub enum ExpiryChange {
     /// Replaces the confirmation, unless a retention has changed since it was made.
     Confirm(Confirmation),
-    /// Replaces the report of a node.
     Report(NodeId, JobTrouble),
 }
 

@@ -13,7 +13,6 @@ pub(super) fn is_valid(pattern: &str) -> bool {
     pattern.is_ascii()
 }
 
-/// Whether a pattern matches the whole name.
 pub(super) fn matches(pattern: &str, name: &str) -> bool {
     let mut pattern = pattern.as_bytes();
     let mut name = name.as_bytes();

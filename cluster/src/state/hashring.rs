@@ -48,7 +48,6 @@ pub struct Hashring {
 /// and queries rely on the lesser one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopiesChange {
-    /// The new number.
     pub to: u32,
     /// Index of the log entry that began it.
     pub since: u64,
@@ -62,9 +61,7 @@ pub struct CopiesChange {
 /// A range of times, both ends inclusive, milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Times {
-    /// First time.
     pub from_ms: i64,
-    /// Last time.
     pub to_ms: i64,
 }
 
@@ -73,7 +70,6 @@ pub struct Times {
 pub struct Loss {
     /// Times of samples that may be gone.
     pub times: Times,
-    /// Names of the lost nodes.
     pub nodes: BTreeSet<String>,
 }
 

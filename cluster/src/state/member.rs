@@ -7,17 +7,13 @@ use std::str::FromStr;
 use proto::Incarnation;
 use serde::{Deserialize, Serialize};
 
-/// A task of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
     /// Takes writes and holds samples.
     Receive,
-    /// Serves the bucket.
     Store,
-    /// Answers queries.
     Query,
-    /// Compacts blocks in the bucket.
     Compact,
 }
 
@@ -73,7 +69,6 @@ pub enum MemberState {
 }
 
 impl MemberState {
-    /// Its name in answers.
     pub fn as_str(self) -> &'static str {
         match self {
             MemberState::Joining => "joining",
@@ -86,7 +81,6 @@ impl MemberState {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Name that its operator gave it.
     pub name: String,
     /// `host:port` of its gRPC edge.
     pub address: String,
@@ -95,7 +89,6 @@ pub struct Member {
     /// Failure zone; `""` for none.
     pub zone: String,
     pub roles: BTreeSet<Role>,
-    /// The one ring that it receives for.
     pub hashring: String,
     /// Highest incarnation with which it registered.
     #[serde(rename = "life")]

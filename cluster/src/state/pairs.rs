@@ -9,7 +9,6 @@ use super::flags::FLAGS_VERSION;
 use super::{Answer, ClusterState};
 
 pub(super) const PAIRS_VERSION: u32 = 11;
-/// Most HA pairs of a cluster.
 const PAIRS_MAX: usize = 1_000;
 /// Most terms that a pair remembers.
 const TERMS_MAX: usize = 8;

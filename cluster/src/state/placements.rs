@@ -22,7 +22,6 @@ const JOINED: i64 = i64::MAX - 1;
 /// the series limit need that time to follow the series.
 const MOVE_MS: i64 = 30_000;
 
-/// Placements by hashring and tenant.
 pub(crate) type ByRing = BTreeMap<String, BTreeMap<String, Arc<Placement>>>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

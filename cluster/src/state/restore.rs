@@ -39,7 +39,6 @@ impl Generations {
     }
 }
 
-/// The cause of a restore.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Restore {
     /// The bucket has this generation, and the disks have an earlier one. The backup is newer than
@@ -64,7 +63,6 @@ pub struct Takeover {
     /// Whether the backup is a later state of what this cluster has. Then it wins, and its
     /// deletions of tenants apply to these disks. `None` if the backup does not tell.
     is_successor: Option<bool>,
-    /// Whether the backup has deletions that this cluster lacks.
     brings_deletions: bool,
 }
 

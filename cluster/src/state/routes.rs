@@ -28,9 +28,7 @@ pub struct FileRoutes {
 /// The route of all tenants that match a pattern.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GlobRoute {
-    /// The pattern.
     pub glob: String,
-    /// The ring.
     pub hashring: String,
 }
 
@@ -40,7 +38,6 @@ pub struct GlobRoute {
 pub enum RouteSource {
     /// `granary tenant route`
     Command,
-    /// The hashrings file.
     File,
     /// Nothing routes the tenant.
     Default,
@@ -55,13 +52,11 @@ impl GlobRoute {
         glob::is_valid(&self.glob)
     }
 
-    /// Whether it routes this tenant.
     pub fn matches(&self, tenant: &str) -> bool {
         glob::matches(&self.glob, tenant)
     }
 }
 
-/// The ring of the first glob that matches.
 pub(super) fn ring_by_globs<'a>(globs: &'a [GlobRoute], tenant: &str) -> Option<&'a str> {
     globs.iter().find(|route| route.matches(tenant)).map(|route| route.hashring.as_str())
 }

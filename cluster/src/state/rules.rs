@@ -18,7 +18,6 @@ pub const GROUP_BYTES_MAX: usize = 256 << 10;
 /// Longest name of a group or a namespace in bytes.
 pub(crate) const GROUP_NAME_BYTES_MAX: usize = 1 << 10;
 
-/// The name of a group in the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct GroupKey {
     pub tenant: String,
@@ -35,7 +34,6 @@ impl GroupKey {
     }
 }
 
-/// A group as the cluster keeps it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredGroup {
     /// Cluster time of its first version, milliseconds since 1970.
@@ -46,7 +44,6 @@ pub struct StoredGroup {
     pub packed: Arc<str>,
 }
 
-/// The groups of a tenant by namespace and name.
 pub type TenantRules = BTreeMap<String, BTreeMap<String, StoredGroup>>;
 
 /// What a node tells the cluster about its part in rules.
@@ -58,7 +55,6 @@ pub struct RulerReport {
     pub files: Option<u64>,
 }
 
-/// The nodes that evaluate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Evaluators {
     /// They share the groups.
@@ -89,7 +85,6 @@ fn first_choice(nodes: &BTreeSet<NodeId>, hash: &[u8]) -> Option<NodeId> {
 pub struct Rules {
     /// The last report of each member.
     pub reports: BTreeMap<NodeId, RulerReport>,
-    /// Who evaluates.
     pub evaluators: Evaluators,
     /// The groups by tenant. No map in it is empty.
     pub tenants: BTreeMap<String, Arc<TenantRules>>,
@@ -102,12 +97,10 @@ impl Rules {
         *self == Rules::default()
     }
 
-    /// One group.
     pub fn get(&self, key: &GroupKey) -> Option<&StoredGroup> {
         self.tenants.get(&key.tenant)?.get(&key.namespace)?.get(&key.name)
     }
 
-    /// The groups of a tenant.
     pub fn of<'a>(&'a self, tenant: &'a str) -> impl Iterator<Item = (GroupKey, &'a StoredGroup)> {
         let namespaces = self.tenants.get(tenant).into_iter().flat_map(|rules| rules.iter());
         namespaces.flat_map(move |(namespace, groups)| {
@@ -118,7 +111,6 @@ impl Rules {
         })
     }
 
-    /// All groups.
     pub fn all(&self) -> impl Iterator<Item = (GroupKey, &StoredGroup)> {
         self.tenants.keys().flat_map(|tenant| self.of(tenant))
     }

@@ -162,7 +162,6 @@ impl OfTenant {
 }
 
 impl SeriesDeletion {
-    /// Whether it has this effect.
     pub fn has(&self, effect: Effect) -> bool {
         use DeletionPhase::{Done, Erasing, Pending};
         match effect {
@@ -189,7 +188,6 @@ impl SeriesDeletion {
         })
     }
 
-    /// The bytes of its selectors and matchers.
     pub fn bytes(&self) -> usize {
         let matchers = self.matchers.iter().flatten();
         self.selectors.iter().map(String::len).sum::<usize>()

@@ -53,7 +53,6 @@ impl NodeSettings {
     }
 }
 
-/// Who sees a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BucketKind {
@@ -63,7 +62,6 @@ pub enum BucketKind {
     Shared,
 }
 
-/// The settings of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Settings {
@@ -91,7 +89,6 @@ impl Settings {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostDisk {
     pub node: NodeId,
-    /// The node's name.
     pub name: String,
     /// Cluster time of the loss, milliseconds since 1970.
     pub since_ms: i64,

@@ -15,11 +15,8 @@ use super::{Entry, File, Files, OpenMode};
 pub enum Operation {
     /// Opening or creating a file.
     Open,
-    /// Reading bytes.
     Read,
-    /// Writing bytes.
     Write,
-    /// Changing the length of a file.
     SetLen,
     /// `sync_data` and `sync_all`.
     Sync,
@@ -31,7 +28,6 @@ pub enum Operation {
     Remove,
     /// Listing a directory, or reading metadata.
     Look,
-    /// Creating directories.
     CreateDir,
 }
 
@@ -89,7 +85,6 @@ impl Faults {
         Hold(id)
     }
 
-    /// Ends a hold.
     pub fn release(&self, hold: Hold) {
         self.state.lock().holds.remove(&hold.0);
         self.changed.notify_all();
@@ -193,12 +188,10 @@ pub struct FaultyFiles {
 }
 
 impl FaultyFiles {
-    /// Wraps a disk.
     pub fn new(inner: Arc<dyn Files>) -> Self {
         Self { inner, faults: Arc::default() }
     }
 
-    /// The handle to inject faults with.
     pub fn faults(&self) -> Arc<Faults> {
         self.faults.clone()
     }

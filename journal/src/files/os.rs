@@ -15,7 +15,6 @@ use super::{Entry, File, Files, NO_DESCRIPTOR, OpenMode, named};
 const DIR_MODE: u32 = 0o750;
 const FILE_MODE: u32 = 0o640;
 
-/// Files of the operating system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct OsFiles;
 

@@ -26,7 +26,6 @@ pub struct SlotKind {
     pub slot_bytes: usize,
 }
 
-/// A file with two slots, for one writer.
 #[derive(Debug)]
 pub struct SlotFile {
     file: Arc<dyn File>,

@@ -179,7 +179,6 @@ impl Replayed {
     }
 }
 
-/// The parts of a journal that write.
 struct WriteSide {
     spares: Arc<SpareFiles>,
     live: Arc<Mutex<VecDeque<Live>>>,

@@ -46,7 +46,6 @@ struct Location {
     offset: u64,
 }
 
-/// State of the scan.
 #[derive(Debug)]
 pub(crate) struct Scan<'a> {
     found: &'a [FoundSegment],

@@ -16,10 +16,8 @@ use super::early_cut::EarlyCut;
 use super::purge::Purges;
 use blocks::messages::{HeadRequest, UploadNow};
 
-/// Messages of the cut actor.
 #[derive(Debug)]
 pub enum Message {
-    /// Cut the parts that are due.
     Cut,
     /// Spill chunks if it is time, and make a checkpoint if the journal is long enough.
     Checkpoint,
@@ -35,7 +33,6 @@ const SPILLS_PER_WINDOW: u64 = 24;
 /// Time between two checks whether the head is nearly full.
 const FLUSH_EVERY: Duration = Duration::from_secs(1);
 
-/// State of the cut actor.
 pub(crate) struct CutState {
     arguments: Arguments,
     early_cut: EarlyCut,
@@ -43,7 +40,6 @@ pub(crate) struct CutState {
     spilled: Instant,
 }
 
-/// Arguments of the cut actor.
 #[derive(Clone)]
 pub struct Arguments {
     pub services: Services,

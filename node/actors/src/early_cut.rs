@@ -21,7 +21,6 @@ const SPILLED_PERCENT: u64 = CUT_PERCENT - 5;
 /// Longest time between two early cuts.
 const EVERY_MAX: Duration = Duration::from_secs(7_200);
 
-/// The early cuts so far.
 #[derive(Debug, Default)]
 pub(super) struct EarlyCut {
     /// When the last one ended.

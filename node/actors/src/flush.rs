@@ -33,7 +33,6 @@ impl Periodic for FlushActor {
     }
 }
 
-/// The flush that is under way.
 #[derive(Debug, Default)]
 pub(super) struct Flush {
     /// The log entry that asks for it; 0 before the first flush.

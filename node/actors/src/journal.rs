@@ -14,19 +14,14 @@ use ractor::{Actor, ActorProcessingErr, ActorRef};
 use storage::head::Head;
 use tokio::time::Instant;
 
-/// Messages of the journal actor.
 #[derive(Debug)]
 pub enum Message {
-    /// The thread ended, for this reason.
     Ended(String),
 }
 
-/// Arguments of the journal actor.
 #[derive(Clone)]
 pub struct Arguments {
-    /// The head with the journal.
     pub head: Arc<Head>,
-    /// Starts the thread.
     pub threads: Arc<dyn Threads>,
 }
 

@@ -47,26 +47,20 @@ mod supervisor;
 mod takeover;
 mod upload;
 
-/// The parts of the node that its actors share.
 #[derive(Clone)]
 pub struct Services {
     pub cluster: Cluster,
     pub head: Arc<Head>,
-    /// Local blocks and bucket.
     pub blocks: Arc<Blocks>,
     /// What the journal lacks.
     pub damage: Arc<JournalDamage>,
-    /// Threads and blocking work.
     pub threads: Arc<dyn Threads>,
-    /// Readiness of the node.
     pub readiness: Arc<Readiness>,
-    /// Counters.
     pub metrics: Arc<Metrics>,
     /// The ring that this node receives for; `None` if it does not take writes.
     pub hashring: Option<String>,
     /// The routes that this node's file asks for.
     pub hashrings_file: Arc<HashringsFile>,
-    /// Times of windows and blocks.
     pub times: Times,
     /// Time between two listings of the bucket, and between two attempts to upload.
     pub sync_interval: Duration,
@@ -78,7 +72,6 @@ pub struct Services {
     pub fatal: mpsc::UnboundedSender<String>,
 }
 
-/// Times of windows and blocks.
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
     /// When windows close and late parts are cut.

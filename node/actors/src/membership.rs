@@ -27,20 +27,15 @@ const NEEDED_MIN: Duration = Duration::from_secs(15);
 /// The start of the reason that is logged as an error, because an operator must act.
 const LITTLE_MEMORY: &str = "it has too little memory";
 
-/// Messages of the membership actor.
 #[derive(Debug)]
 pub enum Message {
-    /// Check the cluster.
     Check,
 }
 
-/// Arguments of the membership actor.
 #[derive(Clone)]
 pub struct Arguments {
     pub cluster: Cluster,
-    /// The node's blocks.
     pub blocks: Arc<Blocks>,
-    /// The readiness that this actor sets.
     pub readiness: Arc<Readiness>,
     /// The ring that this node receives for; `None` if it does not take writes.
     pub hashring: Option<String>,
@@ -48,7 +43,6 @@ pub struct Arguments {
     pub hashrings_file: Arc<HashringsFile>,
 }
 
-/// State of the membership actor.
 pub(crate) struct MembershipState {
     arguments: Arguments,
     last: Option<String>,

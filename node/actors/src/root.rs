@@ -22,7 +22,6 @@ pub struct Handles {
     pub replication: replication::Parts,
 }
 
-/// The actors of a node.
 pub struct Actors {
     ingest: Ingest,
     replication: Replication,

@@ -49,20 +49,16 @@ pub struct AdminEdge {
     pub cluster: Cluster,
     /// Head and blocks of this node.
     pub replica: Arc<dyn LocalReplica>,
-    /// This node's head.
     pub head: Arc<Head>,
     /// Its blocks, on the disk and in the bucket.
     pub blocks: Arc<Blocks>,
-    /// Whether the node may serve.
     pub readiness: Arc<Readiness>,
-    /// Counters.
     pub metrics: Arc<Metrics>,
     /// What to show of the files that this node has read.
     pub loaded: watch::Receiver<LoadedFiles>,
     /// The routes that this node's file asks for.
     pub hashrings_file: Arc<HashringsFile>,
     pub node_name: String,
-    /// Its ring.
     pub hashring: String,
     /// How a request names its tenants.
     pub tenancy: Tenancy,

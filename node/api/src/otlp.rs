@@ -19,7 +19,6 @@ use write::{Ingester, RequestBuilder, WriteError};
 
 use super::receive::{Refusal, count_unsupported, durable_header, length_of, observe, writer_of};
 
-/// Mounts the paths.
 pub fn configure(config: &mut web::ServiceConfig) {
     for path in OTLP_PATHS {
         config.route(path, web::post().to(export));

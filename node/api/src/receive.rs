@@ -45,7 +45,6 @@ pub(super) enum Refusal {
     Write(#[from] WriteError),
 }
 
-/// The versions of remote write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Version {
     One,

@@ -39,7 +39,6 @@ const CONNECTION_AGE_MAX: Duration = Duration::from_secs(120);
 /// Most calls of a connection at the same time. Clients queue the others.
 const CALLS_MAX: u32 = 128;
 
-/// The services that read.
 #[derive(Clone)]
 pub struct StoreApi {
     pub querier: Arc<Querier>,

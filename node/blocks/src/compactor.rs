@@ -38,7 +38,6 @@ pub use rounds::Rounds;
 /// File with the time by which blocks in the bucket expire.
 const EXPIRY_FILE: &str = "bucket-expiry-time";
 
-/// The jobs in a node's bucket.
 pub struct Compactor {
     cluster: Cluster,
     shipping: Arc<Shipping>,

@@ -25,7 +25,6 @@ impl Custody<'_> {
         decide::<A>(|obstacle| self.why(obstacle)).map(drop)
     }
 
-    /// A permit for an action on this node's disk.
     pub fn permit<A: Action>(&self) -> Result<Permit<A>, Refusal> {
         const { assert!(matches!(A::READS, Reads::Nothing), "use `request_permit`") };
         decide(|obstacle| self.why(obstacle))

@@ -77,7 +77,6 @@ impl Blocks {
         state.next_cutoffs(&rules, terms)
     }
 
-    /// The lines for the status.
     pub fn cutoff_warnings(&self, names_tenants: bool) -> Vec<String> {
         let state = self.cluster.state();
         let (rules, _) = self.limits.retention_rules();

@@ -141,7 +141,6 @@ impl<K: PartialEq> Drop for RunningGuard<'_, K> {
     }
 }
 
-/// The kind of a job, and its first block.
 pub(super) type JobKey = (&'static str, Ulid);
 
 /// How often jobs have failed, and when each may run again.

@@ -78,7 +78,6 @@ const PAGES_DIRECTORY: &str = "bucket-pages";
 /// This part of `--memory.limit` holds the series that queries have selected in blocks.
 const SELECTIONS_SHARE: u64 = 64;
 
-/// Local blocks of a node, and its bucket.
 pub struct Blocks {
     pub mail: Mail,
     files: Arc<dyn Files>,
@@ -191,7 +190,6 @@ impl Blocks {
         }))
     }
 
-    /// The blocks on local disk.
     pub fn local(&self) -> &Arc<LocalBlocks> {
         &self.local
     }

@@ -62,7 +62,6 @@ pub struct Listings {
     known: watch::Sender<Known>,
     requests: Mailbox<ListSince>,
     lister: tokio::sync::Mutex<Lister>,
-    /// Maximum age of a list.
     age_max: Duration,
     began: Instant,
     lost_list: Mutex<Option<LostList>>,
@@ -78,7 +77,6 @@ pub struct Listings {
 /// What only the listing worker knows.
 #[derive(Default)]
 struct Lister {
-    /// Whether this process has listed all blocks.
     has_listed_all: bool,
     /// Whether this process has asked the bucket for its owner.
     knows_owner: bool,
@@ -312,7 +310,6 @@ impl Listings {
         }))
     }
 
-    /// Loads the list that the nodes agreed on.
     async fn load(&self, agreed: &BucketList) -> Result<(), StorageError> {
         let shared = self.saved().filter(|_| !self.is_private);
         let Some((saved, ulid)) = shared.zip(Ulid::from_string(&agreed.key).ok()) else {

@@ -61,7 +61,6 @@ pub struct Taken {
     missing: Vec<String>,
 }
 
-/// The parts of a node that a rebuild works with.
 pub struct Rebuild<'a> {
     pub cluster: &'a Cluster,
     pub index: &'a BucketIndex,

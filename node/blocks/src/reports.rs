@@ -6,7 +6,6 @@ use query::functions::rfc3339;
 use storage::block::ReadOptions;
 use storage::bucket::Listing;
 
-/// Most lines of a report.
 const LINES_MAX: usize = 50;
 
 pub(super) fn time(time_ms: i64) -> String {

@@ -89,7 +89,6 @@ impl Erasures {
         Ok(found)
     }
 
-    /// A report that nothing was found.
     pub fn nothing_found(&self) -> Findings {
         Findings { through: self.through, ..Findings::default() }
     }

@@ -52,7 +52,6 @@ enum Presence {
     Whole,
 }
 
-/// The bucket and the blocks that this node uploads.
 pub struct Shipping {
     files: Arc<dyn Files>,
     threads: Arc<dyn Threads>,
@@ -143,7 +142,6 @@ impl Shipping {
         }
     }
 
-    /// The blocks in the bucket.
     pub fn index(&self) -> &Arc<BucketIndex> {
         &self.index
     }
@@ -185,7 +183,6 @@ impl Shipping {
         self.expired.lock().contains(&ulid)
     }
 
-    /// Lists of the bucket.
     pub fn listings(&self) -> &Listings {
         &self.listings
     }
@@ -481,7 +478,6 @@ impl Shipping {
         *known = kept;
     }
 
-    /// Forgets a block that left the disk.
     pub fn forget(&self, ulid: Ulid) {
         self.marked.lock().remove(&ulid);
         self.shipped.lock().remove(&ulid);

@@ -72,7 +72,6 @@ impl From<NodeError> for SnapshotError {
 
 type Result<T> = std::result::Result<T, SnapshotError>;
 
-/// Takes and lists the snapshots of a node.
 pub struct Snapshots {
     pub cluster: Cluster,
     pub head: Arc<Head>,

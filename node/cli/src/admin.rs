@@ -32,7 +32,6 @@ pub(super) struct ApiResponse<T> {
     pub(super) warnings: Vec<String>,
 }
 
-/// A request to a node.
 pub(super) struct Question {
     node: Url,
     post: bool,
@@ -99,7 +98,6 @@ impl Question {
         Ok(headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("").to_owned())
     }
 
-    /// Asks, and returns the answer.
     pub fn answer_of<T: DeserializeOwned>(&self) -> Result<T, CliError> {
         serde_json::from_slice(&self.fetch()?.1).map_err(|error| self.strange(&error))
     }

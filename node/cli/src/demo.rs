@@ -38,7 +38,6 @@ const STOP_GRACE: Duration = Duration::from_secs(10);
 /// The same with `--once`, which takes at most 45 s in all.
 const STOP_GRACE_ONCE: Duration = Duration::from_secs(5);
 
-/// Why the demo failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DemoError {
     /// Another program listens on an address.
@@ -66,41 +65,25 @@ pub(crate) enum DemoError {
     /// A file or process could not be made.
     #[error("{what}: {error}")]
     Io {
-        /// The failed action.
         what: String,
         /// What the system says.
         error: std::io::Error,
     },
     /// A node ended before the system was up.
     #[error("{node} ended with {status} while starting; the end of its log:\n{log}")]
-    NodeEnded {
-        /// Its name.
-        node: String,
-        /// Exit status.
-        status: String,
-        /// Last lines of its log.
-        log: String,
-    },
+    NodeEnded { node: String, status: String, log: String },
     /// The system was not up in time.
     #[error("after {seconds} s still waiting for {missing}; the end of {node}'s log:\n{log}")]
     NotUp {
-        /// The limit.
         seconds: u64,
-        /// What is missing.
         missing: String,
         /// The node whose log is shown.
         node: String,
-        /// Last lines of its log.
         log: String,
     },
     /// A tenant could not be given to its hashring.
     #[error("tenant {tenant} cannot be routed to {hashring}: {error}")]
-    Route {
-        tenant: String,
-        hashring: String,
-        /// The node's answer.
-        error: String,
-    },
+    Route { tenant: String, hashring: String, error: String },
     /// With `--once`: the table is not the expected one.
     #[error("the answer is not right: {0}")]
     Wrong(String),

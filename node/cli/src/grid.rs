@@ -10,7 +10,6 @@ pub(super) struct Grid {
 }
 
 impl Grid {
-    /// An empty table.
     pub fn new(headings: &[&str]) -> Grid {
         Grid { rows: vec![headings.iter().map(|heading| (*heading).to_owned()).collect()] }
     }
@@ -21,7 +20,6 @@ impl Grid {
         self.rows.push(cells.iter().map(|cell| printable(cell)).collect());
     }
 
-    /// The table as text.
     pub fn render(&self) -> String {
         let mut widths = vec![0; self.rows[0].len()];
         for row in &self.rows {

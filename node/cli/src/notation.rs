@@ -7,7 +7,6 @@ use query::syntax::{ExprKind, parse_filter};
 use super::CliError;
 use super::grid::printable;
 
-/// The matchers of the selector that a flag gives.
 pub(super) fn matchers_of(flag: &str, text: &str) -> Result<Vec<Matcher>, CliError> {
     let why = match parse_filter(text, &mut proto::Regexes::default()).map(|expr| expr.kind) {
         Ok(ExprKind::Selector(selector)) => return Ok(selector.matchers),

@@ -69,7 +69,6 @@ struct Counts {
     invalid: u64,
 }
 
-/// The preview of one tenant.
 struct Preview {
     relabeler: Relabeler,
     label_limits: LabelLimits,

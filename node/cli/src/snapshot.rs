@@ -51,7 +51,6 @@ fn text(report: &Report) -> String {
     )
 }
 
-/// The snapshots in `granary status`.
 pub(super) fn table(folders: &[Folder]) -> String {
     if folders.is_empty() {
         return String::new();

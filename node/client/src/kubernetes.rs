@@ -25,7 +25,6 @@ const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// A pod of a StatefulSet.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Pod {
     pub stateful_set: String,
@@ -55,7 +54,6 @@ struct Metadata {
     labels: BTreeMap<String, String>,
 }
 
-/// The body of an error.
 #[derive(Deserialize)]
 struct Status {
     message: String,

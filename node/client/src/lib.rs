@@ -37,20 +37,10 @@ pub enum ClientError {
     Setup(String),
     /// The server will never accept this request: do not send it again.
     #[error("refused with status {status}: {body}")]
-    Refused {
-        /// HTTP status.
-        status: u16,
-        /// Start of the body.
-        body: String,
-    },
+    Refused { status: u16, body: String },
     /// No good answer within the limits: try again later, or another node.
     #[error("no success after {attempts} attempts; the last: {last}")]
-    Unavailable {
-        /// Attempts made.
-        attempts: u32,
-        /// What happened in the last one.
-        last: String,
-    },
+    Unavailable { attempts: u32, last: String },
     /// The answer is not what the API promises.
     #[error("the answer is not understood: {0}")]
     Answer(String),

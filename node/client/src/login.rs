@@ -23,7 +23,6 @@ use super::oauth2::{TIMEOUT, TokenRequest};
 use super::tls::{Trust, certificates};
 use super::{ClientError, describe};
 
-/// The configuration of an HTTP client.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpConfig {
@@ -116,7 +115,6 @@ struct TlsConfig {
     insecure_skip_verify: bool,
 }
 
-/// An HTTP client with its credentials.
 #[derive(Clone, Debug)]
 pub enum Http {
     Fixed(Client),
@@ -182,7 +180,6 @@ impl Http {
         }
     }
 
-    /// The client for the next request.
     pub async fn client(&self) -> Result<Client, ClientError> {
         match self {
             Http::Fixed(client) => Ok(client.clone()),
@@ -297,7 +294,6 @@ fn version(name: &str) -> Result<u8, String> {
     }
 }
 
-/// The value of the header `Authorization`.
 fn authorization(file: &HttpConfig, folder: &Path) -> Result<Option<String>, String> {
     let token = text("bearer_token", &file.bearer_token, &file.bearer_token_file, folder)?;
     // The examples of Thanos have every key, with empty texts.

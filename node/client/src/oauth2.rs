@@ -26,7 +26,6 @@ type Slot = Arc<tokio::sync::Mutex<Option<Token>>>;
 /// Tokens outlast their clients, which are made anew whenever their files are read.
 static TOKENS: Mutex<BTreeMap<TokenRequest, Slot>> = Mutex::new(BTreeMap::new());
 
-/// A call of a token endpoint.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TokenRequest {
     pub url: Url,

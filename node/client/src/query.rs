@@ -14,7 +14,6 @@ pub(crate) const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// One element of an instant vector.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Row {
-    /// The labels, by name.
     pub labels: BTreeMap<String, String>,
     /// The value as the server wrote it, so that nothing is lost by printing it.
     pub value: String,
@@ -29,10 +28,8 @@ pub struct Answer {
     pub warnings: Vec<String>,
 }
 
-/// A series with its samples.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Series {
-    /// The labels, by name.
     pub labels: BTreeMap<String, String>,
     /// Times in milliseconds since 1970, and values.
     pub samples: Vec<(i64, f64)>,

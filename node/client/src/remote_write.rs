@@ -67,7 +67,6 @@ pub struct RemoteWriter {
     headers: Headers,
 }
 
-/// Result of one attempt.
 enum Attempt {
     Acked(u16),
     Refused(u16, String),

@@ -22,7 +22,6 @@ pub const PART_BYTES_MAX: u64 = 128 << 20;
 const CACHE_BYTES: u64 = 256 << 20;
 const CACHE_SHARE: u64 = 32;
 
-/// Reading from the bucket.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoreConfig {
     /// Memory for index and chunk bytes read from the bucket.

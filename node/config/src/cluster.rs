@@ -34,7 +34,6 @@ pub enum PeerTrust {
     Pki(PeerPki),
 }
 
-/// The files of a PKI.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PeerPki {
     /// The node's certificate, with those that lead to the CA.
@@ -46,7 +45,6 @@ pub struct PeerPki {
     pub name: String,
 }
 
-/// The other nodes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterConfig {
     /// gRPC addresses (`host:port`) of nodes to look for a cluster at. Without any, the node founds
@@ -86,7 +84,6 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Whom the node trusts.
     pub fn trust(&self) -> PeerTrust {
         match (self.secret_file.as_os_str().is_empty(), self.pki == PeerPki::default()) {
             (false, _) => PeerTrust::Secret(self.secret_file.clone()),

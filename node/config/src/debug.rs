@@ -10,7 +10,6 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// Raft counts in whole milliseconds, so its heartbeat must not shrink to zero.
 const SPEED_UP_MAX: u32 = 50;
 
-/// Settings for tests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DebugConfig {
     /// How often the node looks for changes in its files of secrets, users and limits.

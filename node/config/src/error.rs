@@ -8,9 +8,7 @@ use std::path::PathBuf;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Origin {
     Default,
-    /// The configuration file.
     File(PathBuf),
-    /// An environment variable.
     Environment,
     Flag,
 }
@@ -21,11 +19,8 @@ pub enum ConfigError {
     /// A value that its setting does not accept.
     #[error("{setting}: {value:?} {reason}; write it like {example}")]
     Invalid {
-        /// The setting as the operator wrote it.
         setting: String,
-        /// The value that was given.
         value: String,
-        /// What is wrong with it.
         reason: String,
         /// A valid value, written in the same place.
         example: String,
@@ -45,9 +40,7 @@ pub enum ConfigError {
     /// The configuration file or a file it names cannot be read.
     #[error("{flag}: cannot read {}: {error}", path.display())]
     Read {
-        /// The flag that names the file.
         flag: String,
-        /// The file.
         path: PathBuf,
         /// What the system said.
         error: std::io::Error,
@@ -55,7 +48,6 @@ pub enum ConfigError {
     /// The configuration file is no YAML map of settings.
     #[error("{}: {message}", path.display())]
     Yaml {
-        /// The file.
         path: PathBuf,
         /// What is wrong, with the line.
         message: String,

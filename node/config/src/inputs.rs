@@ -9,7 +9,6 @@ use super::error::Origin;
 /// The values that one place gives for a setting; only lists may have several.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Given {
-    /// The place.
     pub origin: Origin,
     pub values: Vec<String>,
 }
@@ -20,7 +19,6 @@ pub type Layer = BTreeMap<&'static str, Given>;
 /// Everything that a configuration is made of.
 pub struct Inputs<'a> {
     pub flags: Layer,
-    /// The environment of the process.
     pub environment: Vec<(OsString, OsString)>,
     /// Name of this host, the default name of the node.
     pub host_name: String,

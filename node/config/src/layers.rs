@@ -126,7 +126,6 @@ fn unknown_variable(name: &str) -> ConfigError {
     }
 }
 
-/// Reads the text of a configuration file.
 fn parse_file(path: &Path, text: &str) -> Result<Layer, ConfigError> {
     let document: Document = yaml::document(text).map_err(|why| {
         not_settings(path, format!("{why} (settings are written `name: value`, one a line)"))

@@ -4,7 +4,6 @@ use super::table::DefaultValue::Text;
 use super::table::{Kind, Section, Setting};
 use super::value::Reason;
 
-/// Logging.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LogConfig {
     /// Least important level that is written.
@@ -43,7 +42,6 @@ impl LogLevel {
     const ALL: [LogLevel; 5] =
         [LogLevel::Error, LogLevel::Warn, LogLevel::Info, LogLevel::Debug, LogLevel::Trace];
 
-    /// The name in lower case.
     pub fn name(self) -> &'static str {
         match self {
             LogLevel::Error => "error",
@@ -56,7 +54,6 @@ impl LogLevel {
 }
 
 impl LogFormat {
-    /// The name in lower case.
     pub fn name(self) -> &'static str {
         match self {
             LogFormat::Logfmt => "logfmt",

@@ -11,7 +11,6 @@ use super::value::{Reason, label_text, labels, name, name_or_empty, size, size_t
 /// The default external label, whose value is the node's name.
 const NODE_LABEL: &str = "receive_replica";
 
-/// The roles of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Roles {
     /// Takes writes and owns shards.
@@ -22,12 +21,10 @@ pub struct Roles {
     pub query: bool,
     /// Runs jobs in the bucket.
     pub compact: bool,
-    /// Evaluates rules.
     pub rule: bool,
 }
 
 impl Roles {
-    /// Names of the roles that are on.
     pub fn names(self) -> Vec<String> {
         let all = [
             ("receive", self.receive),

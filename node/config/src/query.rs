@@ -23,12 +23,10 @@ const MEMORY_SHARE: u64 = 5;
 pub const DEFAULT_REPLICA_LABELS: [&str; 3] =
     ["receive_replica", "prometheus_replica", "__replica__"];
 
-/// The query edge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct QueryConfig {
     /// Memory for the results of range queries.
     pub cache_bytes_max: u64,
-    /// Deadline of a query.
     pub timeout: Duration,
     /// Most samples that one query may hold in memory.
     pub samples_max: u64,

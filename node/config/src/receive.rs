@@ -23,7 +23,6 @@ const MEMORY_FULL: u64 = 8 << 30;
 /// Below this they shrink no further, or ordinary requests would be too large.
 const MEMORY_LEAST: u64 = 512 << 20;
 
-/// The write edge.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReceiveConfig {
     /// HTTP header that names the tenant; a valid header name, in the case it was given.
@@ -58,7 +57,6 @@ pub struct ReceiveConfig {
     pub inflight_bytes_max: u64,
     /// Memory for the writes in flight of all other nodes; four largest requests at least.
     pub peer_bytes_max: u64,
-    /// Deadline of a write request.
     pub request_timeout: Duration,
     /// Time after which a write also goes to a fallback if an owner has not answered; less than the
     /// deadline.
@@ -74,7 +72,6 @@ pub enum TenantField {
 }
 
 impl TenantField {
-    /// All fields that may name a tenant.
     pub const ALL: [TenantField; 3] =
         [TenantField::CommonName, TenantField::Organization, TenantField::OrganizationalUnit];
 

@@ -14,7 +14,6 @@ use super::table::{Kind, Section, Setting};
 use super::value::{Reason, duration, duration_text, not_empty, path, path_text, switch, tenant};
 use super::{Config, MASK};
 
-/// Rules and alerts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RulesConfig {
     pub files: Vec<RulePattern>,

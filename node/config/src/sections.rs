@@ -25,7 +25,6 @@ pub fn settings() -> impl Iterator<Item = &'static Setting> {
     SECTIONS.iter().flat_map(|section| section.settings).chain(UNDOCUMENTED)
 }
 
-/// Looks a setting up by its name.
 pub fn find(name: &str) -> Option<&'static Setting> {
     settings().find(|setting| setting.name == name)
 }

@@ -22,7 +22,6 @@ pub struct Section {
     pub check: fn(&Config) -> Result<(), ConfigError>,
 }
 
-/// One setting.
 #[derive(Debug)]
 pub struct Setting {
     /// The flag without its dashes.
@@ -31,7 +30,6 @@ pub struct Setting {
     pub default: DefaultValue,
     /// A value that would be accepted.
     pub example: &'static str,
-    /// One line of explanation.
     pub help: &'static str,
     /// More explanation, for the long help; may be empty.
     pub more: &'static str,
@@ -58,11 +56,9 @@ pub enum Kind {
     Time,
     /// A number of bytes: `16MiB`.
     Size,
-    /// A whole number.
     Count,
     /// `true` or `false`; the flag alone means `true`.
     Bool,
-    /// Any text.
     Text,
     /// A file or directory.
     Path,
@@ -103,7 +99,6 @@ pub struct Values<'a> {
     pub inputs: &'a Inputs<'a>,
 }
 
-/// Reads one value.
 type Parse<T> = fn(&str) -> Result<T, Reason>;
 
 impl Values<'_> {
@@ -157,17 +152,14 @@ impl Setting {
         }
     }
 
-    /// Name of the environment variable.
     pub fn env_name(&self) -> String {
         env_name(self.name)
     }
 
-    /// The setting as a flag.
     pub fn flag(&self) -> String {
         format!("--{}", self.name)
     }
 
-    /// Default in words, if there is one.
     pub fn default_words(&self) -> Option<&'static str> {
         match self.default {
             DefaultValue::Text("") | DefaultValue::Unset => None,
@@ -177,7 +169,6 @@ impl Setting {
 }
 
 impl Kind {
-    /// Placeholder of a value in the help.
     pub fn placeholder(self) -> &'static str {
         match self {
             Kind::Listen => "IP:PORT",

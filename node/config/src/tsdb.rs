@@ -18,10 +18,8 @@ const WINDOW_MIN: Duration = Duration::from_secs(10);
 /// Smallest limit for the memory of a head.
 const HEAD_BYTES_MIN: u64 = 16 << 20;
 
-/// Local storage.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TsdbConfig {
-    /// The data directory.
     pub path: PathBuf,
     /// How long blocks stay on local disk; at least a window, or zero for ever. If there is a
     /// bucket, a block stays until it is there.

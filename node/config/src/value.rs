@@ -25,7 +25,6 @@ use std::time::Duration;
 use cluster::state::NAME_BYTES_MAX;
 use proto::TenantName;
 
-/// What is wrong with a value.
 pub type Reason = String;
 
 /// Below this a float holds every whole number.
@@ -40,7 +39,6 @@ pub(crate) fn whole_number(text: &str) -> Option<u64> {
     })
 }
 
-/// A whole number from `low` to `high`.
 pub(crate) fn within<N>(text: &str, low: N, high: N) -> Result<N, Reason>
 where
     N: TryFrom<u64> + PartialOrd + Display,
@@ -78,7 +76,6 @@ pub fn name_or_empty(text: &str) -> Result<String, Reason> {
     Ok(text.to_owned())
 }
 
-/// The name of a tenant.
 pub fn tenant(text: &str) -> Result<TenantName, Reason> {
     TenantName::literal(text).map_err(|error| format!("is no tenant: {error}"))
 }

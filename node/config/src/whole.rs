@@ -16,7 +16,6 @@ use super::{
     TsdbConfig, layers, node, receive, rules,
 };
 
-/// All settings of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Config {
     /// Listener of the admin, query and UI HTTP edge. Port 0 takes a free one.
@@ -33,38 +32,27 @@ pub struct Config {
     pub http_anonymous: bool,
     /// Time that requests in flight get when the node stops.
     pub http_grace_period: Duration,
-    /// What this node does.
     pub roles: Roles,
     /// Name of the node, unique in its cluster; default the host name.
     pub node_name: String,
     /// Zone (rack, availability zone) that replicas are spread over; may be empty.
     pub node_zone: String,
-    /// The hashring that this node receives for.
     pub hashring: String,
     /// Memory that the node may use; its budgets are shares of this.
     pub memory_bytes: u64,
     /// External labels, by name; never empty.
     pub external_labels: BTreeMap<String, String>,
-    /// Local storage.
     pub tsdb: TsdbConfig,
-    /// The write edge.
     pub receive: ReceiveConfig,
     pub head: HeadConfig,
-    /// Reading from the bucket.
     pub store: StoreConfig,
     /// Where blocks are uploaded to.
     pub bucket: BucketConfig,
-    /// Jobs in the bucket.
     pub compact: CompactConfig,
-    /// Rules and alerts.
     pub rules: RulesConfig,
-    /// The other nodes.
     pub cluster: ClusterConfig,
-    /// The query edge.
     pub query: QueryConfig,
-    /// Logging.
     pub log: LogConfig,
-    /// Settings for tests.
     pub debug: DebugConfig,
     /// The labels that the StoreAPI announces, by name; empty for none.
     pub thanos_labels: BTreeMap<String, String>,

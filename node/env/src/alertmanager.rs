@@ -35,7 +35,6 @@ pub enum PostError {
     Unavailable(String),
 }
 
-/// One Alertmanager.
 #[async_trait]
 pub trait Alertmanager: Send + Sync {
     /// Where alerts go, without a password.

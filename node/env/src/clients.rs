@@ -263,7 +263,6 @@ pub struct ClientTls {
 }
 
 impl ClientTls {
-    /// The settings of a server.
     pub fn server(self: &Arc<ClientTls>) -> Result<ServerConfig, Reason> {
         let config = ServerConfig::builder_with_provider(provider());
         let config = config.with_protocol_versions(&self.versions).map_err(|e| e.to_string())?;

@@ -15,20 +15,16 @@ pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
-/// One accepted connection.
 pub struct Connection(Box<dyn Socket>, Origin);
 
 /// Where a connection comes from, as far as its listener knows. Each call has it as an extension.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
-    /// The client's address.
     pub address: Option<SocketAddr>,
-    /// The certificate that the client showed.
     pub certificate: Option<CertificateDer<'static>>,
 }
 
 impl Connection {
-    /// A connection over a socket.
     pub fn new(socket: impl Socket + 'static) -> Connection {
         Connection::of(Origin::default(), socket)
     }
@@ -38,14 +34,10 @@ impl Connection {
     }
 }
 
-/// Accepted connections.
 pub type Incoming = Pin<Box<dyn Stream<Item = io::Result<Connection>> + Send>>;
 
-/// A listener for gRPC.
 pub struct GrpcListener {
-    /// Its address, with the actual port.
     pub address: SocketAddr,
-    /// Accepted connections.
     pub incoming: Incoming,
 }
 

@@ -7,32 +7,24 @@ pub enum NodeError {
     #[error("cannot listen on {address} ({flag}): {source}")]
     Listen {
         address: String,
-        /// The flag that sets it.
         flag: &'static str,
         /// What the system said.
         source: std::io::Error,
     },
     /// The data directory is in use or cannot be used.
     #[error("data directory {path} (--tsdb.path): {reason}")]
-    DataDirectory {
-        /// The directory.
-        path: String,
-        /// What is wrong.
-        reason: String,
-    },
+    DataDirectory { path: String, reason: String },
     /// The configuration contradicts the data directory, the bucket or the cluster.
     #[error("{0}")]
     Config(String),
     /// Head or blocks failed.
     #[error(transparent)]
     Storage(#[from] storage::StorageError),
-    /// The cluster part failed.
     #[error(transparent)]
     Cluster(#[from] cluster::ClusterError),
     /// A part failed without which the node must not go on.
     #[error("the node cannot go on: {0}")]
     Fatal(String),
-    /// A defect.
     #[error("internal error: {0}")]
     Internal(String),
 }

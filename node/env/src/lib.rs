@@ -75,28 +75,21 @@ pub trait Listen: Send + Sync {
     fn kubernetes(&self) -> Result<Arc<dyn Kubernetes>, String> {
         Ok(Arc::new(kubernetes::OwnCluster::open()?))
     }
-    /// Listens for HTTP.
     async fn http(&self, address: SocketAddr) -> std::io::Result<Arc<dyn HttpListener>>;
 }
 
-/// Opens the key-value store of a directory.
 pub type OpenKeyValue = Arc<dyn Fn(&Path) -> std::io::Result<Arc<dyn KeyValue>> + Send + Sync>;
 
-/// The outside world of a node.
 #[derive(Clone)]
 pub struct Env {
-    /// The disk.
     pub files: Arc<dyn Files>,
     /// The key-value store for metadata that can be rebuilt.
     pub key_value: OpenKeyValue,
     pub clock: Arc<dyn WallClock>,
-    /// Connects to other nodes.
     pub dial: Arc<dyn Dial>,
-    /// Accepts connections.
     pub listen: Arc<dyn Listen>,
     /// The bucket; `None` builds it from the configuration.
     pub bucket: Option<Arc<dyn ObjectStore>>,
-    /// Users of the HTTP ports.
     pub users: Arc<Users>,
     /// What tenants may send.
     pub limits: Arc<Limits>,
@@ -110,7 +103,6 @@ pub struct Env {
     pub alertmanagers: Arc<dyn Alertmanagers>,
     /// What to show of the files that were read.
     pub loaded: watch::Receiver<LoadedFiles>,
-    /// Threads and blocking work.
     pub threads: Arc<dyn Threads>,
     /// Seed of all randomness of this process.
     pub seed: u64,

@@ -93,7 +93,6 @@ impl LoadedFiles {
     }
 }
 
-/// A short hash of a file's text.
 pub(super) fn short_hash(text: &str) -> String {
     let mut context = Context::new(&SHA256);
     context.update(b"granary file\0");

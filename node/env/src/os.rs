@@ -124,7 +124,6 @@ fn open_sled(directory: &Path) -> io::Result<Arc<dyn KeyValue>> {
     }
 }
 
-/// The system's wall clock.
 #[derive(Debug)]
 pub struct SystemClock;
 
@@ -221,9 +220,7 @@ fn raise_open_files_max() -> io::Result<usize> {
     Ok(usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX))
 }
 
-/// Listeners over TCP.
 struct TcpListen {
-    /// Most connections of one HTTP port.
     http_connections_max: usize,
     /// Most connections of the gRPC port.
     peer_connections_max: usize,
@@ -287,7 +284,6 @@ pub(super) async fn accept_one(listener: &tokio::net::TcpListener) -> (TcpStream
     }
 }
 
-/// Threads of the operating system.
 struct OsThreads {
     handle: tokio::runtime::Handle,
 }

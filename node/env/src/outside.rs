@@ -26,7 +26,6 @@ const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// So large that responses which nobody reads now never stop the others.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 
-/// A server with the StoreAPI.
 #[derive(Clone, Debug)]
 pub struct StoreAddress {
     /// `host:port` to connect to.

@@ -11,7 +11,6 @@ use tokio::time::Instant;
 /// An early cut makes room only until the senders have sent all their series again.
 const REFILL_TIME: Duration = Duration::from_secs(300);
 
-/// The readiness that `/-/ready` reports.
 #[derive(Debug)]
 pub struct Readiness {
     /// Why the node is not ready; `None` if it is.
@@ -66,12 +65,10 @@ impl Readiness {
         self.closed.load(Ordering::SeqCst)
     }
 
-    /// Makes the node ready.
     pub fn set_ready(&self) {
         *self.reason.write() = None;
     }
 
-    /// Makes the node unready, for this reason.
     pub fn set_unready(&self, reason: &str) {
         *self.reason.write() = Some(reason.to_owned());
     }

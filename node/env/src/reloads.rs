@@ -33,7 +33,6 @@ impl Reloads {
         (reloader, Reloads { refusals, requests })
     }
 
-    /// The result of the last reload.
     pub fn last(&self) -> Refusals {
         self.refusals.borrow().clone()
     }

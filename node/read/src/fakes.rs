@@ -33,7 +33,6 @@ use storage::{Chunk, PackedSeries, Selection, SeriesChunks, StorageError};
 use tokio::time::Instant;
 use ulid::Ulid;
 
-/// One node's series.
 #[derive(Clone, Default)]
 pub struct FakeReplica {
     pub(super) series: Vec<SeriesChunks>,
@@ -62,7 +61,6 @@ pub struct FakeReplica {
 }
 
 impl FakeReplica {
-    /// Adds samples of a series as one chunk.
     pub fn add(&mut self, tenant: &str, labels: &[(&str, &str)], samples: &[(i64, f64)]) {
         let chunk = storage::chunk::encode(samples.iter().copied()).unwrap();
         if let Some(it) = &chunk {
@@ -76,7 +74,6 @@ impl FakeReplica {
         });
     }
 
-    /// Adds an exemplar without labels of its own.
     pub fn add_exemplar(&mut self, tenant: &str, labels: &[(&str, &str)], time_ms: i64) {
         let mut data = Vec::new();
         Exemplar { timestamp_ms: time_ms, value: 1.0, labels: Labels::empty() }.encode(&mut data);
@@ -392,7 +389,6 @@ pub struct Fanout {
     pub sources: Sources,
     /// The tenants that the reader may see.
     pub scope: TenantScope,
-    /// Label that shows the tenant.
     pub tenant_label: String,
     /// Labels that only tell replicas apart and are dropped. If empty, replicas stay apart.
     pub replica_labels: Vec<String>,

@@ -47,7 +47,6 @@ struct Target {
     shared: Arc<Shared>,
 }
 
-/// The Alertmanagers of a node's configuration.
 pub struct Configured {
     config: RulesConfig,
     targets: RwLock<Arc<Vec<Target>>>,

@@ -53,13 +53,11 @@ pub trait Surroundings {
     }
 }
 
-/// A request to a node.
 pub struct Request<'r> {
     /// POST, or else GET.
     pub is_post: bool,
     /// Below `/api/v1/granary/`.
     pub path: &'static str,
-    /// The parameters of its URL.
     pub parameters: &'r [(&'static str, String)],
 }
 
@@ -74,7 +72,6 @@ pub struct Backfill {
     pub revision: Option<String>,
 }
 
-/// What a backfill has done.
 #[derive(Debug, Default)]
 pub struct Report {
     pub jobs: Vec<(Job, Counts)>,

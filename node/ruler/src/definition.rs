@@ -38,9 +38,7 @@ pub(super) struct Definition {
     pub interval_ms: i64,
     /// Whether it has alerts, or an alert reads what it records.
     pub is_urgent: bool,
-    /// The metrics that it writes.
     pub metrics: Arc<BTreeSet<String>>,
-    /// All groups of the tenant.
     pub siblings: Arc<[Arc<Group>]>,
     /// The metrics that they write.
     pub recorded: Arc<BTreeSet<String>>,

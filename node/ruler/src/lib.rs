@@ -66,7 +66,6 @@ pub const OF_GROUPS: [&str; 2] = [definition::FINISHED, definition::WAITING];
 /// How long a node that stops tries to tell the cluster.
 const FAREWELL_MAX: Duration = Duration::from_secs(2);
 
-/// The rules of one node.
 pub struct Ruler {
     cluster: Cluster,
     env: Env,
@@ -92,7 +91,6 @@ pub struct Ruler {
     stop: watch::Sender<bool>,
 }
 
-/// The parts of the node that rules need.
 pub struct RulerParts {
     pub cluster: Cluster,
     /// One with [`slots`] of its own.

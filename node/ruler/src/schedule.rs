@@ -37,7 +37,6 @@ pub(super) struct Timing {
 }
 
 impl Timing {
-    /// The first evaluation time after `time_ms`.
     pub(super) fn time_after(&self, time_ms: i64) -> i64 {
         self.time_until(time_ms) + self.interval_ms
     }

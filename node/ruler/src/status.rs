@@ -137,7 +137,6 @@ fn wait_for_senders(group: &Evaluated) -> Option<String> {
 }
 
 impl Ruler {
-    /// The groups that this node evaluates, as JSON.
     pub fn report_groups(&self, scope: &TenantScope) -> Vec<u8> {
         let entries: Vec<_> = self
             .board

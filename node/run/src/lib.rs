@@ -53,7 +53,6 @@ use options::{cluster_options, node_settings};
 /// Samples of a late part that make it due at once.
 const LATE_SAMPLES_MAX: u64 = 10_000_000;
 
-/// A running node.
 pub struct Node {
     /// Where the admin and query edge listens.
     pub http_address: SocketAddr,
@@ -149,17 +148,14 @@ impl Node {
         self.ingester.as_ref()
     }
 
-    /// The entry for queries.
     pub fn querier(&self) -> &Arc<Querier> {
         &self.querier
     }
 
-    /// This node's handle on its cluster.
     pub fn cluster(&self) -> &Cluster {
         &self.cluster
     }
 
-    /// What the node has in memory.
     pub fn head(&self) -> &Arc<Head> {
         &self.head
     }

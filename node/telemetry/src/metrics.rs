@@ -437,13 +437,11 @@ impl Metrics {
         if operation == "put" { &self.bucket_written } else { &self.bucket_read }.inc_by(bytes);
     }
 
-    /// Counts samples that a limit refused.
     pub fn count_refused(&self, tenant: &TenantName, samples: usize) {
         let labels = self.visitor_labels(tenant);
         self.tenant_rejected_samples.get_or_create(&labels).inc_by(samples as u64);
     }
 
-    /// Sets the series of each tenant.
     pub fn set_tenant_series(&self, all: Vec<(TenantName, u64)>) {
         let mut series: BTreeMap<String, i64> = BTreeMap::new();
         for tenant in self.tenants.lock().iter() {
@@ -457,7 +455,6 @@ impl Metrics {
         }
     }
 
-    /// Counts an HTTP request.
     pub fn count_request(&self, handler: &'static str, code: u16) {
         self.requests.get_or_create(&RequestLabels { handler, code }).inc();
     }

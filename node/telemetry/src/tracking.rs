@@ -57,7 +57,6 @@ pub struct Behind {
     pub forwarded_for: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub grafana_user: Option<String>,
-    /// The Grafana alert rule.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rule_uid: Option<String>,
 }
@@ -134,7 +133,6 @@ pub struct Settings {
     pub slow: Option<Duration>,
 }
 
-/// The queries of one node.
 #[derive(Default)]
 pub struct Tracker {
     settings: OnceLock<Settings>,
@@ -191,7 +189,6 @@ impl Description {
         self.tenants.as_ref().is_some_and(|own| !own.is_empty() && own.iter().all(is_seen))
     }
 
-    /// Its tenants as one word.
     pub fn tenants_text(&self) -> String {
         self.tenants.as_ref().map_or_else(|| "*".to_owned(), |tenants| tenants.join("|"))
     }

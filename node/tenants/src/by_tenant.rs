@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use proto::TenantName;
 
-/// A value for each tenant.
 #[derive(Debug, Default)]
 pub(super) struct ByTenant<T> {
     pub default: T,

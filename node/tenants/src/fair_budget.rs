@@ -54,7 +54,6 @@ pub struct Held {
 }
 
 impl FairBudget {
-    /// A budget of `total`.
     pub fn new(total: u64) -> Arc<FairBudget> {
         Arc::new(FairBudget { total: total.into(), state: Mutex::default() })
     }
@@ -65,7 +64,6 @@ impl FairBudget {
         Arc::new(FairBudget { total: total.into(), state: Mutex::new(state) })
     }
 
-    /// All that there is.
     pub fn total(&self) -> u64 {
         self.total.load(Ordering::Relaxed)
     }
@@ -76,7 +74,6 @@ impl FairBudget {
         self.serve();
     }
 
-    /// What is in use.
     pub fn used(&self) -> u64 {
         self.state.lock().used
     }
@@ -218,7 +215,6 @@ impl BudgetState {
 }
 
 impl Held {
-    /// How much it is.
     pub fn amount(&self) -> u64 {
         self.amount
     }

@@ -132,7 +132,6 @@ pub(super) fn listed<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Vec<St
     or_default(from).map(Some)
 }
 
-/// The value of the key `tenants`.
 pub fn tenants_named(names: &[String]) -> Result<TenantScope, String> {
     if names.iter().any(|name| name == ALL) {
         return Ok(TenantScope::All);

@@ -19,7 +19,6 @@ pub struct LabelLimits {
 /// The limits and other settings for the writes of one tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TenantLimits {
-    /// Labels of one series.
     pub labels: LabelLimits,
     /// `head_series_limit`: series in memory, added up over all nodes. Copies count.
     pub series_max: u64,
@@ -94,40 +93,20 @@ const ENTRY_BYTES_MIN: usize = 8;
 pub enum OverLimit {
     /// Too many labels.
     #[error("{found} labels; at most {max} are allowed (max_label_names_per_series)")]
-    Names {
-        /// Number of labels.
-        found: usize,
-        /// The limit.
-        max: usize,
-    },
-    /// A long name.
+    Names { found: usize, max: usize },
     #[error("a label name of {found} bytes; at most {max} are allowed (max_label_name_length)")]
-    Name {
-        /// Length of the name.
-        found: usize,
-        /// The limit.
-        max: usize,
-    },
-    /// A long value.
+    Name { found: usize, max: usize },
     #[error("a label value of {found} bytes; at most {max} are allowed (max_label_value_length)")]
-    Value {
-        /// Length of the value.
-        found: usize,
-        /// The limit.
-        max: usize,
-    },
-    /// Too many bytes in all.
+    Value { found: usize, max: usize },
     #[error("{found} bytes of labels; at most {max} are allowed (max_labels_size_bytes)")]
     Bytes {
         /// Length of all names and values.
         found: usize,
-        /// The limit.
         max: usize,
     },
 }
 
 impl OverLimit {
-    /// The key of the limit.
     pub fn key(self) -> &'static str {
         match self {
             OverLimit::Names { .. } => "max_label_names_per_series",

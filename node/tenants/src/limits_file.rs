@@ -45,7 +45,6 @@ pub struct Limits {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// The file as it was read.
     text: String,
     max_tenants: Option<usize>,
     writes: ByTenant<TenantLimits>,
@@ -268,7 +267,6 @@ impl Limits {
         Ok(limits)
     }
 
-    /// Adds the relabel rules for all tenants.
     pub fn with_relabel_file(self, relabel_file: RelabelFile) -> Limits {
         Limits { relabel_file, ..self }
     }
@@ -372,7 +370,6 @@ impl Limits {
         (!text.is_empty()).then_some(text)
     }
 
-    /// The limits of a tenant.
     pub fn of(&self, tenant: &TenantName) -> TenantLimits {
         *self.current.read().writes.of(tenant)
     }
@@ -408,12 +405,10 @@ impl Limits {
         (retentions.rules.clone(), retentions.rules_checksum)
     }
 
-    /// The limits of a tenant's rules.
     pub fn of_rules(&self, tenant: &TenantName) -> RuleLimits {
         *self.current.read().rules.of(tenant)
     }
 
-    /// The limits of a tenant's queries.
     pub fn of_queries(&self, tenant: &TenantName) -> QueryLimits {
         self.current.read().reads.of(tenant).0
     }

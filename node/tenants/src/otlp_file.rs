@@ -24,7 +24,6 @@ pub struct OtlpFile {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// The file as it was read.
     text: Option<String>,
     default: Arc<Settings>,
     tenants: BTreeMap<TenantName, Arc<Settings>>,
@@ -204,7 +203,6 @@ impl OtlpFile {
         self.current.read().text.clone()
     }
 
-    /// The settings of a tenant.
     pub fn of(&self, tenant: &TenantName) -> Arc<Settings> {
         let current = self.current.read();
         current.tenants.get(tenant).unwrap_or(&current.default).clone()

@@ -212,7 +212,6 @@ impl Bucket {
 }
 
 impl Quota {
-    /// Limits and shares of a node.
     pub fn new(limits: Arc<Limits>, cluster: &Cluster) -> Quota {
         let lease = cluster.lease();
         Quota {
@@ -225,12 +224,10 @@ impl Quota {
         }
     }
 
-    /// The limits of a tenant.
     pub fn limits_of(&self, tenant: &TenantName) -> TenantLimits {
         self.limits.of(tenant)
     }
 
-    /// The limits of all tenants.
     pub fn limits(&self) -> &Limits {
         &self.limits
     }
@@ -361,24 +358,20 @@ pub fn is_moving(state: &ClusterState, lease: &Lease, tenant: &TenantName) -> bo
     lease.cluster_time_ms().is_some_and(|now| state.is_changing_nodes(ring, tenant.as_str(), now))
 }
 
-/// The key of `head_series_limit`.
 pub fn series_key(tenant: &TenantName) -> String {
     format!("series/{tenant}")
 }
 
-/// The key of `ingestion_rate`.
 pub fn samples_key(tenant: &TenantName) -> String {
     format!("samples/{tenant}")
 }
 
-/// The key of `ingestion_burst_size`.
 fn burst_key(tenant: &TenantName) -> String {
     format!("burst/{tenant}")
 }
 
 /// Tells the leader what this node uses of the limits, and of which it needs more.
 pub struct Usage {
-    /// The limits.
     pub quota: Arc<Quota>,
     /// What counts for `head_series_limit`.
     pub head: Arc<Head>,

@@ -23,7 +23,6 @@ thread_local! {
     static OUTCOMES: RefCell<Outcomes> = RefCell::default();
 }
 
-/// Compiled rules.
 #[derive(Debug, Default)]
 pub struct Relabeling {
     id: u64,

@@ -21,7 +21,6 @@ mod by_selector;
 
 pub use by_selector::Insertion;
 
-/// The retention rules of each tenant that has some.
 pub type RetentionRules = BTreeMap<String, Vec<RetentionRule>>;
 
 /// A shorter `--delete-delay` gets a warning if anything expires.

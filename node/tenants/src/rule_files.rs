@@ -23,7 +23,6 @@ pub struct FileGroups {
     pub checksum: u64,
 }
 
-/// The rule files of this node.
 #[derive(Debug, Default)]
 pub struct RuleFiles {
     /// Each has its tenant.

@@ -12,14 +12,12 @@ use super::limits_file::limit;
 /// Shortest interval of a group that a tenant provides, milliseconds.
 const INTERVAL_MS_MIN: i64 = 5_000;
 
-/// Limits on the rules of a tenant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RuleLimits {
     /// Most groups; the API adds none beyond.
     pub groups_max: usize,
     /// Most rules of a group that the API takes.
     pub rules_max: usize,
-    /// Most results of one evaluation of a rule.
     pub results_max: usize,
 }
 
@@ -37,7 +35,6 @@ impl RuleLimits {
     }
 }
 
-/// Checks the interval of a group that a tenant provides.
 pub fn check_interval(group: &Group) -> Result<(), String> {
     if group.interval_ms.is_some_and(|interval_ms| interval_ms < INTERVAL_MS_MIN) {
         return Err(format!("interval must be {}s or more", INTERVAL_MS_MIN / 1000));

@@ -24,7 +24,6 @@ pub fn pack(key: &GroupKey, group: &Group) -> Result<Arc<str>, String> {
     Ok(packed.into())
 }
 
-/// The texts of a stored group.
 pub fn spec_of(packed: &str) -> Result<GroupSpec, String> {
     let compressed = BASE64_STANDARD.decode(packed).map_err(|error| error.to_string())?;
     let (length, block) =

@@ -36,18 +36,14 @@ pub(super) type Digest = [u8; 32];
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Permission {
-    /// Send samples.
     Write,
-    /// Query.
     Read,
-    /// Change rules.
     Rules,
     /// Change routes, members and hashrings, and delete the user's own tenants. Changes that may
     /// destroy the samples of other tenants also need [`Tenants::All`].
     Admin,
 }
 
-/// The tenants that a user may name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Tenants {
     /// All, also new ones.
@@ -61,7 +57,6 @@ pub enum Tenants {
 pub struct Caller {
     /// Name of the user; empty if nobody has to log in.
     pub name: String,
-    /// The tenants that it may name.
     pub tenants: Tenants,
     /// What it may do.
     pub permissions: BTreeSet<Permission>,
@@ -80,12 +75,10 @@ impl Caller {
         Caller { name: name.to_owned(), tenants: Tenants::All, permissions }
     }
 
-    /// Whether the user has a permission.
     pub fn may(&self, permission: Permission) -> bool {
         self.permissions.contains(&permission)
     }
 
-    /// Whether the user may name a tenant.
     pub fn may_name(&self, tenant: &TenantName) -> bool {
         match &self.tenants {
             Tenants::All => true,
@@ -97,7 +90,6 @@ impl Caller {
 /// How a caller says who it is.
 #[derive(Clone, Debug)]
 pub enum Credentials {
-    /// Name and password.
     Password(String, String),
     /// A secret that names the user, too.
     Token(String),
@@ -197,7 +189,6 @@ impl Users {
         }
     }
 
-    /// Replaces all users.
     pub fn replace(&self, mut list: UserList) {
         if let Some(issuers) = Arc::get_mut(&mut list.issuers) {
             issuers.inherit_keys(&self.issuers());

@@ -34,7 +34,6 @@ pub struct RequestBuilder<'a> {
     pub(super) decompressed: Option<Bytes>,
     /// Memory of the decoded request.
     permit: Option<Held>,
-    /// Bytes of the decompressed body.
     body_bytes: usize,
     /// These, and what is written out from them.
     decoded_bytes: usize,
@@ -140,7 +139,6 @@ impl<'a> RequestBuilder<'a> {
         self.ingester.metrics.count_refusal(&self.request.tenant, reason, 1, text);
     }
 
-    /// The time in which samples are accepted.
     pub fn accepted(&self) -> AcceptedTime {
         self.rules.accepted
     }

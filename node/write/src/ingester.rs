@@ -41,9 +41,7 @@ pub struct Ingester {
     pub adds_start_zeros: bool,
     /// What each tenant may send.
     pub quota: Arc<Quota>,
-    /// Header that names the tenant.
     pub tenant_header: String,
-    /// Tenant of requests without it.
     pub default_tenant: TenantName,
     /// Largest compressed body.
     pub request_bytes_max: usize,
@@ -53,9 +51,7 @@ pub struct Ingester {
     pub budget: Arc<FairBudget>,
     /// Slots for requests that are decompressed and parsed. Tenants take turns.
     pub parsing: Arc<FairBudget>,
-    /// Whether the node may serve.
     pub readiness: Arc<Readiness>,
-    /// Counters.
     pub metrics: Arc<Metrics>,
 }
 

@@ -39,11 +39,9 @@ struct Pending {
     reply: oneshot::Receiver<Vec<Result<Appended, StorageError>>>,
 }
 
-/// The reading end of a lane.
 pub struct LaneReader {
     /// Jobs as they come. `REQUESTS_MAX` bounds their number.
     jobs: mpsc::UnboundedReceiver<Job>,
-    /// Jobs that wait.
     queues: BTreeMap<TenantName, VecDeque<Job>>,
     /// Tenants of these queues, the next one first.
     turns: VecDeque<TenantName>,
@@ -108,7 +106,6 @@ impl Lanes {
         Err(ReplicaError::TooManyTenants(Code::MaxTenants.tag(text)))
     }
 
-    /// Sends each lane its part of a batch.
     fn send(&self, batch: &SampleBatch) -> Result<Vec<Pending>, ReplicaError> {
         let slot = self.slots.try_take(&Some(batch.tenant.clone()), 1).ok_or_else(|| {
             ReplicaError::Unavailable("too many writes of this tenant wait for its head".to_owned())

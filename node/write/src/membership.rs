@@ -24,7 +24,6 @@ const SHARES_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// Longest wait for a tenant's new nodes, and for its ring if the caller has no deadline.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// [`Routing`] over the node's cluster handle.
 pub struct ClusterRouting {
     cluster: Cluster,
     accept_age_ms: i64,
@@ -42,7 +41,6 @@ impl ClusterRouting {
         &self.cluster
     }
 
-    /// Seed of a tenant's series ids.
     pub fn seed(&self, tenant: &TenantName) -> u64 {
         tenant_seed(tenant, self.cluster.state().cluster_seed.0)
     }

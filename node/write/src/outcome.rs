@@ -44,7 +44,6 @@ pub(super) struct Rejected {
 /// sender would count all its samples as lost.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct LeftOut {
-    /// Their number.
     pub count: u64,
     /// Why the first one was left out.
     pub reason: Option<String>,
@@ -194,7 +193,6 @@ pub enum Unavailable {
     /// The tenant's ring has fewer live nodes than an ack needs copies.
     #[error("hashring {ring:?} has too few live nodes: {live} for {needed} durable copies")]
     TooFewNodes {
-        /// Name of the ring.
         ring: String,
         /// Nodes believed to be alive.
         live: usize,
@@ -254,7 +252,6 @@ pub enum Unavailable {
     HeadFull {
         /// Series with such samples.
         series: u64,
-        /// The limit of this node, as text.
         limit: String,
     },
     /// The node is starting or stopping.

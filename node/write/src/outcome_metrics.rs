@@ -6,7 +6,6 @@ use telemetry::metrics::{KindLabels, Metrics, Reason};
 use super::WriteError;
 use super::outcome::{LeftOut, Rejected, WriteOutcome};
 
-/// Counts the samples of a write request.
 pub(super) fn count_written(metrics: &Metrics, tenant: &TenantName, written: &WriteOutcome) {
     metrics.samples_rejected.inc_by(written.rejections.count);
     metrics.samples_conflicting.inc_by(written.rejections.conflicts);
@@ -26,7 +25,6 @@ pub(super) fn count_written(metrics: &Metrics, tenant: &TenantName, written: &Wr
     count_left_out(metrics, tenant, "metadata", &written.rejections.metadata);
 }
 
-/// Counts samples that relabel rules have dropped.
 pub(super) fn count_dropped(metrics: &Metrics, tenant: &TenantName, samples: u64) {
     if samples > 0 {
         metrics

@@ -17,7 +17,6 @@ type Part = (u64, f64);
 /// A hash of series, millisecond and the number of the part.
 type Key = (u64, u64);
 
-/// The deltas of all tenants.
 #[derive(Default)]
 pub struct RecentDeltas(Mutex<Generations>);
 

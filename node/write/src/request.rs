@@ -63,7 +63,6 @@ pub(super) struct SeriesRules<'a> {
 /// The series of a request as columns, with their labels still in the body.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// Tenant of all series.
     pub tenant: TenantName,
     /// One id per series, aliases resolved.
     pub ids: Vec<SeriesId>,
@@ -92,7 +91,6 @@ pub struct Request {
     pub(super) is_exempt: bool,
     /// Whether an earlier evaluator of a rule may have written the same times.
     pub(super) expects_conflicts: bool,
-    /// Metadata of the request.
     pub metadata: Vec<MetadataEntry>,
     /// Samples and metadata that can never be accepted; they are in no column.
     pub rejections: Rejections,
@@ -306,12 +304,10 @@ impl Request {
         self.timestamps.len() + self.histograms.len()
     }
 
-    /// Number of exemplars.
     pub(super) fn exemplars(&self) -> usize {
         self.exemplars.len()
     }
 
-    /// Number of histograms.
     pub(super) fn histograms(&self) -> usize {
         self.histograms.len()
     }
@@ -321,12 +317,10 @@ impl Request {
         self.histograms.bytes() + self.exemplar_bytes + self.relabeled_bytes
     }
 
-    /// The samples of all series.
     pub(super) fn sent(&self) -> Sent {
         Sent::of(self.timestamps.len(), self.histograms.len(), &self.marks)
     }
 
-    /// The samples of one series.
     pub(super) fn sent_of(&self, series: usize) -> Sent {
         let histograms = self.histograms.of_series(series).len();
         Sent::of(self.samples_of(series).0.len(), histograms, self.marks_of(series))
@@ -364,7 +358,6 @@ impl Request {
         (self.series() > 0).then(|| self.spans.entries(0))
     }
 
-    /// The series in words, for messages.
     pub fn name_of(&self, series: usize) -> String {
         name_of(&self.spans.entries(series))
     }
@@ -434,12 +427,10 @@ impl Request {
         request
     }
 
-    /// The metadata as a batch for the owners.
     pub(crate) fn metadata_batch(&self, epoch: Epoch) -> MetadataBatch {
         MetadataBatch { tenant: self.tenant.clone(), epoch, entries: self.metadata.clone() }
     }
 
-    /// The exemplars as a batch for the owners of the metadata.
     pub(super) fn exemplar_batch(&self, epoch: Epoch) -> ExemplarBatch {
         let tenant = self.tenant.clone();
         let kept_max = self.exemplars_kept_max;

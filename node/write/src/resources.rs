@@ -91,7 +91,6 @@ pub struct Other {
 pub struct RecentResources(Mutex<[KeyedMap<SeriesId, Last>; 2]>);
 
 impl RecentResources {
-    /// Records that a resource writes to a series.
     pub fn record(&self, series: SeriesId, start_ns: u64, resource: &Fingerprint) -> Option<Other> {
         let [current, previous] = &mut *self.0.lock();
         let at = Instant::now();

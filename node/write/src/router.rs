@@ -46,7 +46,6 @@ const REROUTES_MAX: usize = 8;
 /// State of the cluster that a request is routed by.
 #[derive(Clone, Debug)]
 pub struct View {
-    /// The tenant's ring.
     pub ring: Arc<RingView>,
     /// Nodes believed to be alive.
     pub live: Arc<BTreeSet<NodeId>>,
@@ -78,7 +77,6 @@ pub trait Routing: Send + Sync {
     async fn await_shares(&self);
 }
 
-/// Times of the router.
 #[derive(Clone, Copy, Debug)]
 pub struct RouterOptions {
     /// After this time without an answer a fallback is asked (`--receive.fallback-after`).
@@ -110,7 +108,6 @@ struct Attempt {
     _permit: Option<Arc<Held>>,
 }
 
-/// Why an attempt failed.
 enum AttemptError {
     /// The hashring has another epoch by now.
     RingChanged,
@@ -142,7 +139,6 @@ impl Router {
         }
     }
 
-    /// The deltas that this node has routed lately.
     pub fn recent_deltas(&self) -> &RecentDeltas {
         &self.recent_deltas
     }

@@ -30,7 +30,6 @@ impl SlowNodes {
         SlowNodes { limit, misses: Mutex::default() }
     }
 
-    /// Records that a node answered in time.
     pub fn answered(&self, node: NodeId) {
         self.misses.lock().remove(&node);
     }

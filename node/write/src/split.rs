@@ -10,13 +10,11 @@ use super::tally::FALLBACKS_MAX;
 /// A ring's shard table as the router uses it; built once per epoch.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RingView {
-    /// Name of the ring.
     pub name: String,
     /// Version of its table.
     pub epoch: Epoch,
     /// Durable copies that an ack needs.
     pub ack_copies: usize,
-    /// All nodes of the ring.
     pub nodes: BTreeSet<NodeId>,
     /// Shards with the same owners form one group.
     pub groups: Vec<Group>,

@@ -15,11 +15,9 @@ use super::split::RingView;
 /// Shards of a tenant that has more nodes than a series has owners.
 const SHARDS: u64 = storage::shards::SHARDS as u64;
 
-/// A cache of the tables, by hashring.
 #[derive(Debug, Default)]
 pub struct Tables(Mutex<BTreeMap<String, RingTables>>);
 
-/// The tables of one epoch.
 #[derive(Debug)]
 struct RingTables {
     /// The first write of a hashring gives it its failure domains, within the same epoch.

@@ -67,7 +67,6 @@ enum Kind {
 /// A send that the tally asks for.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Ask {
-    /// Node that the groups go to.
     pub node: NodeId,
     /// Indexes into the groups that the tally was made from.
     pub groups: Vec<usize>,

@@ -105,7 +105,6 @@ impl Ingester {
         Ok(all)
     }
 
-    /// Writes the series of one tenant.
     async fn write_part(
         &self,
         tenant: &TenantName,

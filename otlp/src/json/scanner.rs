@@ -53,7 +53,6 @@ impl<'a> Scanner<'a> {
         self.enter("[", "]", "an array")
     }
 
-    /// Whether another item follows.
     pub(super) fn next_item(&mut self) -> Result<bool, Expected> {
         self.goes_on("]", "`,` or `]`")
     }

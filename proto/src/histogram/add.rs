@@ -25,7 +25,6 @@ pub struct Merged {
 }
 
 impl FloatHistogram {
-    /// Adds another histogram.
     pub fn add(&mut self, other: &FloatHistogram) -> Result<Merged, Incompatible> {
         self.combine(other, 1.0, None)
     }
@@ -151,13 +150,11 @@ pub struct CompensatedHistogram {
 }
 
 impl CompensatedHistogram {
-    /// A sum of one histogram.
     pub fn new(histogram: FloatHistogram) -> CompensatedHistogram {
         let lost = Compensation::of(&histogram);
         CompensatedHistogram { histogram, lost }
     }
 
-    /// Adds a histogram.
     pub fn add(&mut self, other: &FloatHistogram) -> Result<Merged, Incompatible> {
         self.histogram.combine(other, 1.0, Some(&mut self.lost))
     }
@@ -183,7 +180,6 @@ impl CompensatedHistogram {
         self.lost.scale(factor);
     }
 
-    /// Divides all counts and the sum.
     pub fn divide(&mut self, divisor: f64) {
         self.histogram.divide(divisor);
         self.lost.scale(1.0 / divisor);

@@ -4,18 +4,12 @@ use std::f64::consts::SQRT_2;
 
 use super::{EXPONENTIAL_SCHEMA_MAX, EXPONENTIAL_SCHEMA_MIN, FloatHistogram};
 
-/// A bucket with its bounds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Bucket {
-    /// Lower bound.
     pub lower: f64,
-    /// Upper bound.
     pub upper: f64,
-    /// Whether the lower bound is in the bucket.
     pub lower_inclusive: bool,
-    /// Whether the upper bound is in the bucket.
     pub upper_inclusive: bool,
-    /// Number of observations.
     pub count: f64,
 }
 

@@ -13,7 +13,6 @@ pub struct Span {
     /// Number of buckets between the previous span and this one; for the first span, its first
     /// index.
     pub offset: i32,
-    /// Number of buckets.
     pub length: u32,
 }
 
@@ -28,7 +27,6 @@ pub struct Buckets {
 }
 
 impl Buckets {
-    /// Buckets from spans and their counts.
     pub fn from_spans(spans: &[Span], counts: Vec<f64>) -> Result<Buckets, HistogramError> {
         let needed = spans.iter().fold(0u64, |sum, span| sum + u64::from(span.length));
         if needed != counts.len() as u64 {
@@ -82,7 +80,6 @@ impl Buckets {
         spans
     }
 
-    /// Number of buckets.
     #[inline]
     pub fn len(&self) -> usize {
         self.indices.len()

@@ -51,10 +51,7 @@ pub enum InvalidHistogram {
         "histogram has over {max} buckets or bounds, and cannot have fewer \
          (max_native_histogram_buckets)"
     )]
-    TooManyBuckets {
-        /// The limit.
-        max: usize,
-    },
+    TooManyBuckets { max: usize },
     /// Its integer counts do not add up.
     #[error("histogram has {found} observations in its buckets, but its count is {count}")]
     CountMismatch {
@@ -68,7 +65,6 @@ pub enum InvalidHistogram {
     /// Its buckets do not ascend, or lie beyond all floats.
     #[error("histogram has a bucket with the index {0}, out of order or out of range")]
     Index(i32),
-    /// It breaks a rule for all histograms.
     #[error(transparent)]
     Rule(#[from] HistogramError),
 }

@@ -22,13 +22,11 @@ pub enum HistogramError {
         /// Number of counts.
         given: usize,
     },
-    /// A span has a negative offset.
     #[error("histogram has a span whose offset is negative: {0}")]
     NegativeOffset(i32),
     /// An index does not fit in 32 bits.
     #[error("histogram has a bucket index beyond 32 bits")]
     IndexOverflow,
-    /// A count is below zero.
     #[error("histogram has a negative observation count: {0}")]
     NegativeCount(f64),
     /// Custom bounds do not ascend or are not finite.
@@ -36,12 +34,7 @@ pub enum HistogramError {
     CustomBounds,
     /// A bucket lies beyond the custom bounds.
     #[error("histogram custom bounds are too few: {bounds} for bucket {index}")]
-    CustomBoundsTooFew {
-        /// Number of bounds.
-        bounds: usize,
-        /// Index of the bucket.
-        index: i32,
-    },
+    CustomBoundsTooFew { bounds: usize, index: i32 },
     /// Custom buckets come with a zero bucket or negative buckets.
     #[error("custom buckets: must have neither a zero bucket nor negative buckets")]
     CustomWithZeroOrNegative,

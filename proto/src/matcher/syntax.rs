@@ -23,7 +23,6 @@ const NODES_MAX: usize = 256 << 10;
 
 const BAD_COUNT: &str = "invalid repeat count";
 
-/// A parsed pattern.
 pub(super) struct Tree<'p> {
     pub hir: Hir,
     /// The name of each capturing group, from group 1 on. Names may repeat.
@@ -39,7 +38,6 @@ pub(super) struct Flags {
     pub is_lazy: bool,
 }
 
-/// Parses a pattern that begins with these flags.
 pub(super) fn parse(pattern: &str, flags: Flags) -> Result<Tree<'_>, MatcherError> {
     let cursor = Cursor::new(pattern);
     let bytes = pattern.len();

@@ -16,7 +16,6 @@ enum Token {
     Anything,
 }
 
-/// Such a pattern.
 #[derive(Debug)]
 pub(super) struct Wildcards {
     tokens: Vec<Token>,

@@ -24,7 +24,6 @@ impl<'a> SeriesText<'a> {
         Ok((SeriesText { text: &line[..line.len() - rest.len()], bound_label }, rest))
     }
 
-    /// Decodes and checks the labels.
     pub fn labels(&self) -> Result<Labels, LineError> {
         let mut builder = LabelsBuilder::default();
         walk(self.text, |name, value| {

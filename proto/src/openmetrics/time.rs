@@ -15,9 +15,7 @@ pub enum TimeUnit {
     Seconds,
     /// As in Prometheus' text format.
     Milliseconds,
-    /// Millionths of a second.
     Microseconds,
-    /// Billionths of a second.
     Nanoseconds,
 }
 
@@ -56,7 +54,6 @@ impl fmt::Display for TimeUnit {
     }
 }
 
-/// The timestamps of one file.
 #[derive(Debug)]
 pub(super) struct Timestamps {
     options: TimeOptions,

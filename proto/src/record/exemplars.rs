@@ -6,7 +6,6 @@ use super::{KIND_EXEMPLARS, RecordError, put_head, put_slice, seal, take_count, 
 use crate::varint::{put_uvarint, take_bytes, take_uvarint};
 use crate::{Epoch, Exemplar, Labels, TenantName};
 
-/// Exemplars of one tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExemplarBatch {
     pub tenant: TenantName,
@@ -14,12 +13,10 @@ pub struct ExemplarBatch {
     pub epoch: Epoch,
     /// How many exemplars the tenant may keep. It is journaled, so that a replay keeps the same.
     pub kept_max: u64,
-    /// Each exemplar with the labels of its series.
     pub entries: Vec<(Labels, Exemplar)>,
 }
 
 impl ExemplarBatch {
-    /// Appends the record to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let mut plain = Vec::new();
         put_head(&mut plain, &self.tenant, self.epoch);

@@ -18,13 +18,11 @@ pub struct HistogramColumns {
 }
 
 impl HistogramColumns {
-    /// Number of histograms.
     #[inline]
     pub fn len(&self) -> usize {
         self.series.len()
     }
 
-    /// Whether there are none.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.series.is_empty()
@@ -95,7 +93,6 @@ impl HistogramColumns {
         self.series[at] as usize
     }
 
-    /// Timestamps by position.
     pub fn timestamps(&self) -> &[i64] {
         &self.timestamps
     }

@@ -25,7 +25,6 @@ pub use writer::{RequestWriter, Series};
 pub struct BodyError(pub &'static str);
 
 impl BodyError {
-    /// The message of a series is malformed.
     pub const SERIES: BodyError = BodyError("a broken series");
 }
 
@@ -39,7 +38,6 @@ pub struct Request<'a> {
     pub symbol_count: usize,
 }
 
-/// A series in its wire format.
 #[derive(Debug, Default)]
 pub struct RawSeries<'a> {
     message: &'a [u8],
@@ -53,7 +51,6 @@ pub struct RawSeries<'a> {
     pub metadata: RawMetadata,
 }
 
-/// Metadata of a series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RawMetadata {
     /// Number of its [`MetricType`].
@@ -166,7 +163,6 @@ impl<'a> RawSeries<'a> {
         Some(series)
     }
 
-    /// Its bytes in the body.
     pub fn message(&self) -> &'a [u8] {
         self.message
     }

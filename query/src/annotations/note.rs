@@ -2,7 +2,6 @@
 
 use crate::syntax::quote;
 
-/// An operation on histograms, as annotations name it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HistogramOperation {
     Addition,

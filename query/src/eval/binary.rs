@@ -10,7 +10,6 @@ use crate::error::QueryError;
 use crate::plan::Grid;
 use crate::syntax::{BinaryOp, Expr, ExprKind, Type};
 
-/// The result of an arithmetic operator.
 #[inline]
 pub(super) fn arithmetic(op: BinaryOp, a: f64, b: f64) -> f64 {
     match op {
@@ -45,7 +44,6 @@ fn bitwise(a: f64, b: f64, combine: impl Fn(i64, i64) -> i64) -> f64 {
     bits(a).zip(bits(b)).map_or(f64::NAN, |(a, b)| combine(a, b) as f64)
 }
 
-/// Whether a comparison holds.
 #[inline]
 pub(super) fn compare(op: BinaryOp, a: f64, b: f64) -> bool {
     match op {
@@ -89,11 +87,9 @@ impl Operation {
     }
 }
 
-/// An operation of a vector and a scalar.
 struct WithScalar {
     operation: Operation,
     scalar: Scalar,
-    /// Whether the scalar is the left side.
     scalar_first: bool,
 }
 
@@ -177,7 +173,6 @@ impl Run<'_> {
         })
     }
 
-    /// Streams `-expr`.
     pub(super) fn negated(
         &mut self,
         expr: &Expr,

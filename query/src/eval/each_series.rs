@@ -57,7 +57,6 @@ pub(super) enum Seen {
     Around,
 }
 
-/// Reads series of one selector.
 struct Reader<'q> {
     windows: &'q Windows<'q>,
     aggregate: Aggregate,

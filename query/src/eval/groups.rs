@@ -7,7 +7,6 @@ use super::{LabelTable, METADATA_LABELS, RowLabels, Run};
 use crate::dictionary::{NameId, PairId};
 use crate::syntax::Matching;
 
-/// A set of label names.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NameSet {
     /// Whether each name is in the set, by its id.
@@ -58,7 +57,6 @@ impl Keying {
         Keying { names, without }
     }
 
-    /// The key of a series with these labels.
     pub(super) fn key(&self, run: &Run<'_>, labels: &[PairId]) -> RowLabels {
         let kept = labels.iter().copied();
         kept.filter(|pair| self.names.contains(run.names.name_of(*pair)) != self.without).collect()

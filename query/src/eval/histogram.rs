@@ -22,7 +22,6 @@ use crate::syntax::Expr;
 use classic::Bucket;
 use series::{Histogram, Histograms};
 
-/// A number that is estimated from a histogram.
 enum Estimate<'s> {
     Quantile(&'s Scalar),
     /// The share of the observations between two values.
@@ -134,7 +133,6 @@ impl Run<'_> {
         })
     }
 
-    /// Streams an estimate from each histogram.
     fn estimates(
         &mut self,
         arg: &Expr,
@@ -194,7 +192,6 @@ impl Run<'_> {
     }
 }
 
-/// The estimates from one histogram.
 struct Estimated {
     /// One for each step.
     values: Box<[f64]>,

@@ -115,7 +115,6 @@ impl Run<'_> {
         Ok(out.rows)
     }
 
-    /// The series of each group.
     fn members(&self, groups: &mut Groups, join: &Join<'_>, matrix: &Matrix) -> Vec<Vec<usize>> {
         let mut members: Vec<Vec<usize>> = vec![Vec::new(); groups.len()];
         for index in 0..matrix.len() {

@@ -27,11 +27,9 @@ use crate::functions::Window;
 use crate::plan::Grid;
 use crate::queryable::Columns;
 
-/// A call of a window function.
 pub(super) struct Call<'q> {
     pub function: Window,
     pub windows: Windows<'q>,
-    /// Times of the steps.
     pub grid: Grid,
     /// The scalar arguments, or their defaults.
     pub params: [Scalar; 2],

@@ -131,7 +131,6 @@ impl HistogramMean {
     }
 }
 
-/// A sum or mean of histograms.
 #[derive(Serialize, Deserialize)]
 pub(super) enum HistogramFold {
     Sum(CompensatedHistogram),

@@ -23,7 +23,6 @@ use crate::histogram_column::HistogramColumn;
 use crate::queryable::Columns;
 use history::History;
 
-/// The kinds of the samples in a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kinds {
     Floats,
@@ -31,7 +30,6 @@ enum Kinds {
     Both,
 }
 
-/// The samples of a window.
 struct Samples<'c> {
     columns: &'c Columns,
     range: Range<usize>,

@@ -21,7 +21,6 @@ use crate::syntax::{Expr, ExprKind, Extension, Selector};
 /// sorted values of the function that reads them.
 const SUBQUERY_STEP_BYTES: usize = 2 * SAMPLE_BYTES;
 
-/// One series of a range expression.
 pub(super) struct RangeRow<'r> {
     pub labels: &'r [PairId],
     /// Whether the end of the query drops the metric's name.
@@ -34,7 +33,6 @@ pub(super) type RangeSink<'s> =
     dyn FnMut(&mut Run<'_>, RangeRow<'_>) -> Result<(), QueryError> + 's;
 
 impl<'q> Run<'q> {
-    /// The windows of a range expression.
     pub(super) fn range_windows(&self, expr: &Expr, grid: Grid) -> Result<Windows<'q>, QueryError> {
         match &expr.without_parens().kind {
             ExprKind::Range { selector, range_ms, .. } => {
@@ -194,7 +192,6 @@ impl<'q> Run<'q> {
     }
 }
 
-/// Removes the stale markers.
 pub(super) fn remove_stale(columns: &mut Columns) {
     // Mostly the only one is where the series ends, and then nothing has to be copied.
     if columns.values.last().is_some_and(|last| !is_present(*last)) {

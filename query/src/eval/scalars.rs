@@ -45,7 +45,6 @@ impl Scalar {
 }
 
 impl Run<'_> {
-    /// Evaluates a scalar expression.
     pub(super) fn scalar(&mut self, expr: &Expr, grid: Grid) -> Result<Scalar, QueryError> {
         self.advance(grid.count)?;
         match &expr.kind {
@@ -110,7 +109,6 @@ impl Run<'_> {
         Ok(Scalar::Steps(values, memory))
     }
 
-    /// The bytes of a string expression.
     pub(super) fn bytes<'e>(&self, expr: &'e Expr) -> Result<&'e [u8], QueryError> {
         match &expr.without_parens().kind {
             ExprKind::String(bytes) => Ok(bytes),

@@ -15,7 +15,6 @@ use crate::syntax::{Extension, Selector, TimeShift};
 pub(super) type SampleNumber = fn(&Columns, usize) -> f64;
 
 impl<'q> Run<'q> {
-    /// The series that were selected for a selector.
     pub(super) fn selected(&self, selector: &Selector) -> &'q SeriesSet {
         &self.sets[self.plan.request_of(selector)]
     }

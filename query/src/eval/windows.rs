@@ -19,7 +19,6 @@ pub(super) struct Windows<'q> {
     pub width: i64,
     /// Set for `anchored` and `smoothed` ranges.
     pub reach: Option<Reach>,
-    /// The flag that cancels the query.
     pub cancel: &'q AtomicBool,
 }
 

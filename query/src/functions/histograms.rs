@@ -3,7 +3,6 @@
 use proto::FloatHistogram;
 use proto::kahan::Sum;
 
-/// Mean of the observations.
 pub(super) fn average(histogram: &FloatHistogram) -> f64 {
     histogram.sum / histogram.count
 }
@@ -13,7 +12,6 @@ pub(super) fn deviation(histogram: &FloatHistogram) -> f64 {
     variance(histogram).sqrt()
 }
 
-/// Estimated variance of the observations.
 pub(super) fn variance(histogram: &FloatHistogram) -> f64 {
     let mean = average(histogram);
     let mut squares = Sum::default();

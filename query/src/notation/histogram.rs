@@ -7,10 +7,8 @@ use proto::histogram::{Buckets, CounterResetHint};
 
 use super::{number, repeats};
 
-/// A histogram literal.
 #[derive(Clone, Debug)]
 pub struct Literal {
-    /// Its numbers.
     pub histogram: FloatHistogram,
     /// Whether the literal has a counter reset hint.
     pub hinted: bool,

@@ -47,7 +47,6 @@ impl Cut {
         self.bounds.iter().map(|bound| size_of::<String>() + bound.len()).sum()
     }
 
-    /// The matchers of the shard that is next.
     pub(super) fn matchers(&self) -> Result<Vec<Matcher>, QueryError> {
         self.matchers_of(self.pace.piece())
     }

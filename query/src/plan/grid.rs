@@ -18,24 +18,20 @@ pub struct Grid {
 }
 
 impl Grid {
-    /// A grid of one time.
     pub fn instant(at_ms: i64) -> Grid {
         Grid { start_ms: at_ms, step_ms: 0, count: 1 }
     }
 
-    /// Time of step `index`.
     #[inline]
     pub fn at(&self, index: usize) -> i64 {
         self.start_ms.saturating_add(self.step_ms.saturating_mul(index as i64))
     }
 
-    /// The last time.
     pub fn end_ms(&self) -> i64 {
         self.at(self.count - 1)
     }
 }
 
-/// The endpoint that a query came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QueryKind {
     /// Evaluated at one time.
@@ -44,14 +40,12 @@ pub enum QueryKind {
     Range,
 }
 
-/// The times of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueryTimes {
     /// At one time, milliseconds since the Unix epoch.
     Instant(i64),
     /// From `start_ms` to `end_ms`, both inclusive, every `step_ms`.
     Range {
-        /// First time.
         start_ms: i64,
         /// The last time, or less than a step after it.
         end_ms: i64,
@@ -104,7 +98,6 @@ pub(crate) fn too_many_samples(samples_max: usize) -> QueryError {
     ))
 }
 
-/// Whether this is the error of [`too_many_samples`].
 pub(crate) fn is_too_many_samples(error: &QueryError, samples_max: usize) -> bool {
     matches!(error, QueryError::Limit(text) if *text == too_many_samples(samples_max).to_string())
 }

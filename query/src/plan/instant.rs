@@ -16,7 +16,6 @@ const REGEX_COPIES: usize = 10;
 pub struct InstantQuery(Tree);
 
 impl InstantQuery {
-    /// Parses PromQL.
     pub fn parse(query: &str) -> Result<InstantQuery, QueryError> {
         let mut regexes = Regexes::default();
         let expr = parse_with(query, &mut regexes)?;

@@ -89,7 +89,6 @@ impl Plan {
         self.with_legs(self.all_legs())
     }
 
-    /// Whether the query has a leg that aggregates its series.
     pub fn has_aggregating_leg(&self) -> bool {
         self.all_legs().iter().any(Leg::aggregates)
     }

@@ -17,12 +17,9 @@ pub struct Span {
     pub end: usize,
 }
 
-/// An expression with its position in the query.
 #[derive(Clone, Debug)]
 pub struct Expr {
-    /// The construct and its parts.
     pub kind: ExprKind,
-    /// Its bytes in the query.
     pub span: Span,
     /// Height of the tree, 1 for a leaf.
     pub depth: usize,
@@ -30,7 +27,6 @@ pub struct Expr {
     pub invariant: bool,
 }
 
-/// Kinds of expression.
 #[derive(Clone, Debug)]
 pub enum ExprKind {
     Number {
@@ -41,11 +37,8 @@ pub enum ExprKind {
     },
     /// A string; Go strings need not be UTF-8.
     String(Vec<u8>),
-    /// An instant selector.
     Selector(Selector),
-    /// A range selector.
     Range {
-        /// Selects the series.
         selector: Selector,
         /// Width of the window in milliseconds, at least 1.
         range_ms: i64,
@@ -71,29 +64,20 @@ pub enum ExprKind {
     Paren(Box<Expr>),
     /// `-expr`, or `+expr`.
     Unary {
-        /// Whether the sign is a minus.
         negative: bool,
-        /// The operand.
         expr: Box<Expr>,
     },
     /// `lhs op rhs`.
     Binary {
-        /// The operator.
         op: BinaryOp,
-        /// Left operand.
         lhs: Box<Expr>,
-        /// Right operand.
         rhs: Box<Expr>,
-        /// Whether it has the `bool` modifier.
         returns_bool: bool,
         /// Which series belong together.
         matching: Matching,
     },
-    /// An aggregation.
     Aggregate {
-        /// The operator.
         op: AggregateOp,
-        /// The vector.
         expr: Box<Expr>,
         /// The first of two arguments, if the operator takes two.
         param: Option<Box<Expr>>,
@@ -102,10 +86,8 @@ pub enum ExprKind {
         /// Whether `labels` belong to `without`.
         without: bool,
     },
-    /// A function call.
     Call {
         function: &'static Function,
-        /// Its arguments.
         args: Vec<Expr>,
     },
 }
@@ -193,7 +175,6 @@ pub struct Matching {
     pub fill_right: Option<f64>,
 }
 
-/// Cardinality of a vector match.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Cardinality {
     /// No grouping modifier.
@@ -218,7 +199,6 @@ impl Expr {
         self.invariant = self.is_invariant();
     }
 
-    /// Direct subexpressions.
     pub fn children(&self) -> impl Iterator<Item = &Expr> {
         let (one, two, many): (Option<&Expr>, Option<&Expr>, &[Expr]) = match &self.kind {
             ExprKind::Subquery { expr, .. }

@@ -12,7 +12,6 @@ pub(super) const DURATION_SECONDS_MAX: f64 = 9_223_372_036.854_776;
 /// A duration in seconds.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DurationExpr {
-    /// A literal.
     Number {
         seconds: f64,
         /// Whether it is written with units.
@@ -59,7 +58,6 @@ impl DurationOp {
         Self::NAMES.iter().find(|(n, _)| *n == name).map(|(_, op)| *op)
     }
 
-    /// Its name or symbol in a query.
     pub fn name(self) -> &'static str {
         Self::NAMES.iter().find(|(_, op)| *op == self).map_or("", |(name, _)| name)
     }
@@ -122,7 +120,6 @@ impl DurationExpr {
         Ok(if matches!(self, DurationExpr::Number { .. }) { ms.round() } else { ms } as i64)
     }
 
-    /// Height of the tree.
     pub(super) fn depth(&self) -> usize {
         match self {
             DurationExpr::Negative(inner) | DurationExpr::Paren(inner) => 1 + inner.depth(),

@@ -5,10 +5,8 @@ use super::duration_expr::{DURATION_SECONDS_MAX, DurationExpr, DurationOp};
 use super::lexer::Token;
 use super::parser::{NESTING_MAX, Parser, Place};
 
-/// The start of a duration, in messages.
 const EXPECTED: &str = "number, duration, step(), or range()";
 
-/// A duration in the query.
 pub(super) struct Duration {
     /// The value of a literal; 0 for an expression, which the plan computes.
     pub ms: i64,

@@ -16,7 +16,6 @@ const fn grouping(expected: &'static str) -> Place {
 const IN_FILL: Place = Place { context: "fill modifier", expected: "number" };
 
 impl Parser<'_> {
-    /// The binary operator under the cursor.
     pub(super) fn operator(&self) -> Option<BinaryOp> {
         match &self.token {
             Token::Symbol(symbol) => BinaryOp::from_name(symbol),
@@ -103,7 +102,6 @@ impl Parser<'_> {
         Ok(if negative { -value } else { value })
     }
 
-    /// Parses `(a, "b.c", …)`.
     pub(super) fn label_list(&mut self) -> Result<Vec<String>, ParseError> {
         self.expect("(", grouping("\"(\""))?;
         let mut labels = Vec::new();

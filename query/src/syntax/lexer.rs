@@ -11,7 +11,6 @@ use super::{ParseError, Span, literals};
 pub(super) enum Token {
     /// A name or keyword. It may contain `:`, dots and the letters of any script.
     Word(String),
-    /// A number or duration.
     Number {
         /// Its value; a duration in seconds.
         value: f64,
@@ -22,7 +21,6 @@ pub(super) enum Token {
     String(Vec<u8>),
     /// Punctuation or an operator.
     Symbol(&'static str),
-    /// End of the query.
     End,
 }
 
@@ -65,7 +63,6 @@ impl<'q> Lexer<'q> {
         Lexer { query, at: 0, colon_splits: false, open: Vec::new() }
     }
 
-    /// The next token and its position.
     pub(super) fn next(&mut self) -> Result<(Token, Span), ParseError> {
         self.skip_blank();
         let start = self.at;

@@ -2,10 +2,8 @@
 
 use super::durations::{duration_len, parse_duration_ms};
 
-/// A number or duration in the query.
 #[derive(Debug)]
 pub(super) struct Number {
-    /// Length of its text in bytes.
     pub length: usize,
     /// Its value; a duration in seconds.
     pub value: f64,

@@ -6,7 +6,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::functions::Type;
 
-/// Binary operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BinaryOp {
     Add,
@@ -64,12 +63,10 @@ impl BinaryOp {
         found.map(|(_, op)| *op)
     }
 
-    /// Its name or symbol in a query.
     pub fn name(self) -> &'static str {
         Self::NAMES.iter().find(|(_, op)| *op == self).map_or("", |(name, _)| name)
     }
 
-    /// Whether it trims native histograms.
     pub(crate) fn is_trim(self) -> bool {
         matches!(self, BinaryOp::TrimUpper | BinaryOp::TrimLower)
     }
@@ -80,7 +77,6 @@ impl BinaryOp {
         matches!(self, Add | Sub | Mul | Div | Mod | Pow | Atan2 | BitAnd | BitOr | BitXor)
     }
 
-    /// Whether it is a comparison.
     pub(crate) fn is_comparison(self) -> bool {
         use BinaryOp::*;
         matches!(self, Equal | NotEqual | Less | LessOrEqual | Greater | GreaterOrEqual)
@@ -112,7 +108,6 @@ impl fmt::Display for BinaryOp {
     }
 }
 
-/// Aggregation operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AggregateOp {
     Sum,

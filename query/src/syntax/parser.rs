@@ -8,9 +8,7 @@ use super::lexer::{Lexer, Token};
 use super::operators::{AggregateOp, BinaryOp};
 use super::{ParseError, Span, check};
 
-/// Deepest nesting of a query.
 pub(crate) const NESTING_MAX: usize = 150;
-/// Longest query in bytes.
 pub(crate) const QUERY_BYTES_MAX: usize = 1 << 20;
 /// Most selectors in a query. Equal ones count separately.
 pub const SELECTORS_MAX: usize = 1000;
@@ -23,11 +21,9 @@ const RESERVED: [&str; 6] = ["bool", "on", "ignoring", "group_left", "group_righ
 pub(super) struct Place {
     /// The construct that the parser reads.
     pub context: &'static str,
-    /// The tokens that it expects.
     pub expected: &'static str,
 }
 
-/// Parses a query and checks its types.
 pub fn parse(query: &str) -> Result<Expr, ParseError> {
     parse_with(query, &mut Regexes::default())
 }
@@ -66,11 +62,8 @@ fn parse_unchecked(query: &str, regexes: &mut Regexes) -> Result<Expr, ParseErro
 pub(super) struct Parser<'q> {
     pub(super) query: &'q str,
     pub(super) lexer: Lexer<'q>,
-    /// The token under the cursor.
     pub(super) token: Token,
-    /// Its position.
     pub(super) span: Span,
-    /// End of the previous token.
     pub(super) last_end: usize,
     /// Number of selectors so far.
     pub(super) selectors: usize,
@@ -129,7 +122,6 @@ impl<'q> Parser<'q> {
         if self.take(symbol)? { Ok(()) } else { Err(self.unexpected(place)) }
     }
 
-    /// Whether a keyword is under the cursor.
     pub(super) fn at_keyword(&self, keyword: &str) -> bool {
         matches!(&self.token, Token::Word(word) if word.eq_ignore_ascii_case(keyword))
     }

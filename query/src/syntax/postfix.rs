@@ -20,7 +20,6 @@ const IN_STEP: Place =
 const AFTER_STEP: Place = Place { context: "subquery selector", expected: "\"]\"" };
 const AT: Place = Place { context: "@", expected: "timestamp" };
 
-/// The modifiers that an expression already has.
 #[derive(Clone, Copy, Default)]
 struct Modifiers {
     offset: bool,

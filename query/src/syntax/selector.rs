@@ -8,7 +8,6 @@ use super::lexer::Token;
 use super::parser::{Parser, Place, SELECTORS_MAX};
 use super::{ParseError, Span};
 
-/// Most matchers in one selector.
 pub(crate) const MATCHERS_MAX: usize = 1000;
 
 const fn matching(expected: &'static str) -> Place {
@@ -42,7 +41,6 @@ impl Parser<'_> {
         self.node(ExprKind::Selector(selector), Span { start: span.start, end })
     }
 
-    /// Parses `{…}`.
     fn matchers(&mut self, matchers: &mut Vec<Matcher>) -> Result<(), ParseError> {
         let colon = std::mem::replace(&mut self.lexer.colon_splits, true);
         self.advance()?;

@@ -47,7 +47,6 @@ impl<'a> LateIndex<'a> {
     }
 }
 
-/// The late series of one evaluation.
 struct LateInputs<'a> {
     rule: &'a Rule,
     /// Each has the time at which its sample was due.

@@ -47,7 +47,6 @@ impl Typed<'_> {
         Some(Typed { kind: *kind, number: *number, text })
     }
 
-    /// Calls a method.
     pub(super) fn call(self, name: &str, args: &[Value]) -> Outcome {
         charge(20)?;
         let result = match (self.kind, name, args) {

@@ -38,12 +38,10 @@ impl Damage {
         Damage { may_pass: true, ..self }
     }
 
-    /// Damage of a block with an unreadable meta.
     pub(crate) fn unknown(error: &StorageError) -> Damage {
         Damage::new(error.to_string(), None, None)
     }
 
-    /// Damage of a block with a readable meta.
     pub(crate) fn of(meta: &BlockMeta, options: &ReadOptions, error: &StorageError) -> Damage {
         let tenant = meta.tenant(&options.tenant_label, options.foreign.as_ref()).ok();
         let time = Some((meta.min_time, meta.max_time.saturating_sub(1)));
@@ -70,7 +68,6 @@ pub(crate) struct DamagedBlocks {
 }
 
 impl DamagedBlocks {
-    /// Adds a block.
     pub(crate) fn add(&mut self, ulid: Ulid, damage: Damage) {
         match self.blocks.get(&ulid) {
             None => tracing::error!(%ulid, why = damage.why, "a block cannot be read"),
@@ -109,17 +106,14 @@ impl DamagedBlocks {
         }
     }
 
-    /// Whether a block is among them.
     pub(crate) fn has(&self, ulid: Ulid) -> bool {
         self.blocks.contains_key(&ulid)
     }
 
-    /// Why a block is among them.
     pub(crate) fn why(&self, ulid: Ulid) -> Option<String> {
         self.blocks.get(&ulid).map(|damage| damage.why.clone())
     }
 
-    /// Number of damaged blocks.
     pub(crate) fn len(&self) -> usize {
         self.blocks.len()
     }

@@ -17,7 +17,6 @@ pub(crate) const SEGMENT_MAGIC: u32 = 0x85BD_40DD;
 pub(crate) const SEGMENT_HEADER_BYTES: u64 = 8;
 /// Longest chunk segment that is written.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = 512 << 20;
-/// Name of the index file.
 pub(crate) const INDEX_FILE: &str = "index";
 /// Name of the directory of segments.
 pub(crate) const CHUNKS_DIR: &str = "chunks";
@@ -33,7 +32,6 @@ pub(crate) fn segment_path(segment: u32) -> String {
 #[derive(Clone, Copy)]
 pub(crate) struct Origin<'a> {
     pub(crate) file: &'a str,
-    /// Offset of the first byte.
     pub(crate) offset: u64,
 }
 
@@ -66,7 +64,6 @@ pub(crate) fn check_crc(found: u32, expected: u32, origin: Origin<'_>) -> Result
     Ok(())
 }
 
-/// [`checked`] for shared bytes.
 pub(crate) fn checked_bytes(framed: &Bytes, origin: Origin<'_>) -> Result<Bytes, StorageError> {
     Ok(framed.slice_ref(checked(framed, origin)?))
 }

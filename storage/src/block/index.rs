@@ -45,7 +45,6 @@ const CHECK_BYTES_A_SERIES: u64 = 256;
 /// A postings list that is shorter is always read.
 const CHECK_BYTES_MIN: u64 = 64 << 10;
 
-/// An open index.
 pub(crate) struct Index {
     source: Source,
     version: u8,
@@ -74,7 +73,6 @@ impl ChunkLocation {
 /// Name and value of a label as references to symbols.
 pub(crate) type LabelReference = (u32, u32);
 
-/// A series as the index has it.
 #[derive(Default)]
 pub(crate) struct SeriesEntry {
     /// Sorted by name.
@@ -352,7 +350,6 @@ impl Index {
         parse_chunks(&mut fields, chunks, is_enough).map(drop)
     }
 
-    /// Reads the texts of the labels of series.
     pub(crate) async fn texts(&self, series: &[SeriesEntry]) -> Result<Texts, StorageError> {
         let mut references = Vec::with_capacity(8 * series.len() + 32);
         let mut before: &[LabelReference] = &[];

@@ -39,7 +39,6 @@ const OPEN_BLOCKS_MAX: usize = 256;
 /// Removes the blocks that reads must skip.
 type ReadFilter = Box<dyn Fn(&mut Vec<Arc<BlockMeta>>) + Send + Sync>;
 
-/// The blocks of the directory.
 #[derive(Default)]
 struct BlocksState {
     metas: Metas,
@@ -170,12 +169,10 @@ impl LocalBlocks {
         self.state.lock().missing.clone()
     }
 
-    /// The directory.
     pub fn dir(&self) -> &Path {
         &self.dir
     }
 
-    /// Path of a block's directory.
     pub fn path(&self, ulid: Ulid) -> PathBuf {
         self.dir.join(ulid.to_string())
     }
@@ -195,7 +192,6 @@ impl LocalBlocks {
         self.meta(ulid).map_or_else(|| vec![ulid], |meta| meta.origins().collect())
     }
 
-    /// The blocks of a tenant.
     pub fn of_tenant(&self, tenant: &TenantName) -> Vec<Ulid> {
         self.state.lock().metas.of_tenant(tenant)
     }

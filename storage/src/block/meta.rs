@@ -11,7 +11,6 @@ use super::ForeignBlocks;
 use super::foreign::tenant_of;
 use crate::StorageError;
 
-/// Name of the file.
 pub const META_FILE: &str = "meta.json";
 /// Largest `meta.json` that is read.
 pub(crate) const META_BYTES_MAX: u64 = 16 << 20;
@@ -49,7 +48,6 @@ pub(crate) fn tagged_as_import(ulid: Ulid) -> Ulid {
     Ulid(ulid.0 & !TAG_MASK | IMPORT_TAG)
 }
 
-/// Whether an import has made the block with this ULID.
 pub fn is_tagged_as_import(ulid: Ulid) -> bool {
     ulid.0 & TAG_MASK == IMPORT_TAG
 }
@@ -91,7 +89,6 @@ pub struct BlockMeta {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct BlockStats {
-    /// Samples of all kinds.
     pub num_samples: u64,
     pub num_float_samples: u64,
     #[serde(skip_serializing_if = "is_zero")]
@@ -113,7 +110,6 @@ pub struct Compaction {
     pub sources: Vec<String>,
 }
 
-/// Thanos' section.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ThanosMeta {
     /// Version of the section: 1.
@@ -122,7 +118,6 @@ pub struct ThanosMeta {
     /// External labels: tenant, replica and those of the operator.
     #[serde(default, deserialize_with = "or_default")]
     pub labels: BTreeMap<String, String>,
-    /// Resolution of the samples.
     #[serde(default)]
     pub downsample: Downsample,
     /// The component that made the block, [`SOURCE`] for granary.
@@ -131,7 +126,6 @@ pub struct ThanosMeta {
     /// Names in `chunks/`, for old readers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub segment_files: Vec<String>,
-    /// All files with their sizes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<BlockFile>,
     /// Greatest lengths in the block, from which readers choose the length of their requests.
@@ -142,7 +136,6 @@ pub struct ThanosMeta {
     pub extensions: Option<Value>,
 }
 
-/// Resolution of a block's samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Downsample {
     /// Milliseconds between samples; 0 for raw ones.
@@ -151,7 +144,6 @@ pub struct Downsample {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BlockFile {
-    /// Path below the block's directory, with `/`.
     pub rel_path: String,
     /// Size; absent for `meta.json`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -220,7 +212,6 @@ impl BlockMeta {
         self.min_time <= end_ms && self.max_time > start_ms
     }
 
-    /// The value of an external label.
     pub fn label(&self, name: &str) -> Option<&str> {
         self.thanos.as_ref()?.labels.get(name).map(String::as_str)
     }

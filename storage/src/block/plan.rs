@@ -123,7 +123,6 @@ impl Plan {
     }
 }
 
-/// Bytes of all reads.
 pub(crate) fn bytes_of(reads: &[ChunkRead]) -> u64 {
     reads.iter().map(|read| read.end - read.start).sum()
 }

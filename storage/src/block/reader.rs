@@ -138,7 +138,6 @@ impl BlockReader {
         Ok(longer)
     }
 
-    /// Reads chunks of one segment.
     async fn read_segment<'a>(
         &self,
         reads: &'a [ChunkRead],
@@ -289,7 +288,6 @@ impl BlockReader {
         }
     }
 
-    /// Whether the block has samples that a tombstone covers.
     pub(crate) async fn has_deleted(&self, tombstone: &Tombstone) -> Result<bool, StorageError> {
         let resolution_ms = self.meta.resolution_ms();
         if !may_have(tombstone, self.meta.min_time, self.meta.max_time, resolution_ms) {

@@ -18,14 +18,12 @@ const SCAN_BYTES: u64 = 4 << 20;
 /// Longest entry of a table.
 const ENTRY_BYTES_MAX: usize = 16 << 20;
 
-/// A group of entries.
 struct Group {
     /// Offset in the content.
     start: u32,
     crc: u32,
 }
 
-/// The groups of a table.
 pub(super) struct Groups {
     /// Offset of the content in the file.
     content: u64,
@@ -73,7 +71,6 @@ impl Groups {
         Ok(groups)
     }
 
-    /// Number of groups.
     pub(super) fn len(&self) -> usize {
         self.groups.len()
     }
@@ -98,7 +95,6 @@ impl Groups {
         group as u32 * GROUP_ENTRIES
     }
 
-    /// Offset of a group in the content.
     pub(super) fn start(&self, group: usize) -> u32 {
         self.groups.get(group).map_or(self.end, |group| group.start)
     }
@@ -125,7 +121,6 @@ impl Groups {
     }
 }
 
-/// Reads the content of the section at an offset.
 pub(super) async fn read_section(source: &Source, at: u64) -> Result<Bytes, StorageError> {
     let origin = Origin { file: source.name(), offset: at };
     let content = at.saturating_add(4);

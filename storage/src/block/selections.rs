@@ -45,7 +45,6 @@ pub struct SelectionCacheStats {
     pub hits: u64,
     /// Selections that were read from an index.
     pub misses: u64,
-    /// Memory of its entries.
     pub bytes: usize,
 }
 

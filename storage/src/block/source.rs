@@ -31,7 +31,6 @@ pub(crate) enum Source {
     Object(ObjectFile),
 }
 
-/// An object of the bucket.
 pub(crate) struct ObjectFile {
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) path: ObjectPath,
@@ -59,7 +58,6 @@ impl ObjectFile {
 }
 
 impl Source {
-    /// The file's name, for messages.
     pub(crate) fn name(&self) -> &str {
         match self {
             Source::Local(file) => file.name(),
@@ -68,7 +66,6 @@ impl Source {
         }
     }
 
-    /// Its size in bytes.
     pub(crate) fn size(&self) -> u64 {
         match self {
             Source::Local(file) => file.size(),
@@ -86,7 +83,6 @@ impl Source {
         }
     }
 
-    /// Reads one range.
     pub(crate) async fn read(&self, range: Range<u64>) -> Result<Bytes, StorageError> {
         let mut read = self.read_all(&[range]).await?;
         Ok(read.pop().unwrap_or_default())
@@ -134,9 +130,7 @@ fn read_joined(file: &dyn ReadAt, ranges: &[Range<u64>]) -> Result<Vec<Bytes>, S
 
 /// An immutable file that is read at any offset.
 pub trait ReadAt: Send + Sync {
-    /// The file's name, for messages.
     fn name(&self) -> &str;
-    /// Its size in bytes.
     fn size(&self) -> u64;
     /// Reads the bytes `offset..offset + length`, which must be inside of the file.
     fn read(&self, offset: u64, length: u64) -> Result<Bytes, StorageError>;
@@ -155,7 +149,6 @@ pub trait ReadAt: Send + Sync {
     }
 }
 
-/// A file on a disk.
 pub(crate) struct FileSource {
     file: Arc<dyn File>,
     name: String,
@@ -163,7 +156,6 @@ pub(crate) struct FileSource {
 }
 
 impl FileSource {
-    /// Opens a file.
     pub fn open(files: &dyn Files, path: &Path) -> Result<FileSource, StorageError> {
         let failed = StorageError::failed("open", path.display());
         let file = files.open(path, OpenMode::READ).map_err(&failed)?;
@@ -197,7 +189,6 @@ pub struct MemorySource {
 }
 
 impl MemorySource {
-    /// The file `name` with these bytes.
     pub fn new(name: impl Into<String>, bytes: Bytes) -> MemorySource {
         MemorySource { name: name.into(), bytes }
     }

@@ -11,7 +11,6 @@ use super::section::Groups;
 use super::source::Source;
 use crate::StorageError;
 
-/// Texts by reference.
 #[derive(Default)]
 pub(crate) struct Texts {
     bytes: String,

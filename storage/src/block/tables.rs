@@ -22,7 +22,6 @@ const COMMON_SHARE: u64 = 4_096;
 /// Most bytes of common values.
 const COMMON_BYTES_MAX: usize = 4 << 20;
 
-/// An entry of the table.
 pub(super) struct PostingsEntry<'a, Text: ?Sized = str> {
     pub(super) name: &'a Text,
     pub(super) value: &'a Text,
@@ -40,7 +39,6 @@ struct First {
     list: u64,
 }
 
-/// The table of an index.
 pub(super) struct PostingsTable {
     groups: Groups,
     firsts: Vec<First>,
@@ -98,7 +96,6 @@ impl PostingsTable {
         0..self.groups.len()
     }
 
-    /// The groups that have the entries of a label name.
     pub(super) fn groups_of(&self, name: &str) -> Range<usize> {
         self.groups_from(name, "", |_| false)
     }

@@ -75,7 +75,6 @@ pub(crate) async fn verify_file(
     Ok(0)
 }
 
-/// Judges the encoding of a chunk.
 type EncodingCheck = fn(u8) -> Result<(), StorageError>;
 
 /// Checks all chunks of a segment and returns their number.

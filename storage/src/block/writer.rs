@@ -39,7 +39,6 @@ pub const CREATION_SUFFIX: &str = ".tmp-for-creation";
 /// Identity and labels of a new block.
 #[derive(Clone, Debug)]
 pub struct BlockSpec {
-    /// Its identity.
     pub ulid: Ulid,
     /// External labels: tenant, replica and those of the operator.
     pub labels: BTreeMap<String, String>,

@@ -40,7 +40,6 @@ pub enum Outcome {
     Skipped,
 }
 
-/// A check of one bucket.
 pub struct Check<'a> {
     store: &'a dyn ObjectStore,
     provider: &'a Provider,

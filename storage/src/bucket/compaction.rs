@@ -34,7 +34,6 @@ pub const RANGE_MS: i64 = 48 * HOUR_MS;
 /// What a plan depends on beside the list.
 #[derive(Clone, Debug)]
 pub struct Rules {
-    /// How blocks are read.
     pub options: ReadOptions,
     /// External labels that tell nodes apart.
     pub replica_labels: Vec<String>,

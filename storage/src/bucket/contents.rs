@@ -22,14 +22,10 @@ const METAS_AT_ONCE: usize = 32;
 /// Memory for a block that is looked into.
 const INSPECTED_BYTES_MAX: usize = 64 << 20;
 
-/// A block in a bucket.
 #[derive(Debug)]
 pub struct StoredBlock {
-    /// The block.
     pub ulid: Ulid,
-    /// Bytes of all its objects.
     pub bytes: u64,
-    /// Whether it is marked for deletion.
     pub is_marked: bool,
     /// Its meta, or why there is none.
     pub meta: Result<BlockMeta, String>,
@@ -53,11 +49,9 @@ pub async fn list_blocks(bucket: &Bucket) -> Result<Vec<StoredBlock>, StorageErr
     Ok(blocks)
 }
 
-/// What is in a block.
 #[derive(Debug)]
 pub struct Inspected {
     pub meta: BlockMeta,
-    /// Its files with their sizes.
     pub files: BTreeMap<String, u64>,
     /// Label names, and how many values each has.
     pub labels: BTreeMap<String, usize>,

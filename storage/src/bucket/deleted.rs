@@ -22,7 +22,6 @@ pub struct DeletedTenants(pub BTreeMap<TenantName, Option<i64>>);
 /// A block with samples of a deleted tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedBlock {
-    /// The block.
     pub ulid: Ulid,
     pub tenant: TenantName,
     /// Whether it has samples of others. Then it may be removed only if the bucket is owned.
@@ -89,7 +88,6 @@ impl DeletedTenants {
         undated.any(|it| options.tenant_of(&it.labels).is_ok_and(|name| self.0.contains_key(&name)))
     }
 
-    /// Their blocks in a list.
     pub fn blocks_in(&self, listing: &Listing, options: &ReadOptions) -> Vec<DeletedBlock> {
         let found = listing.blocks.values().filter_map(|block| {
             let tenant = self.tenant_of(block, options)?;

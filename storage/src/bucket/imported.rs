@@ -187,7 +187,6 @@ impl Inventory {
         }
     }
 
-    /// Adds a block that was just imported.
     pub(crate) fn add(&mut self, meta: &BlockMeta) {
         self.known.insert((meta.resolution_ms(), meta.ulid.random()));
         self.origins.extend(meta.origins().map(|source| (meta.resolution_ms(), source)));

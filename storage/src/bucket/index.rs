@@ -122,7 +122,6 @@ impl BucketIndex {
         self.state.lock().blocks.keys().copied().collect()
     }
 
-    /// The tenants of those blocks.
     pub fn tenants(&self) -> Vec<TenantName> {
         self.state.lock().by_tenant.keys().cloned().collect()
     }
@@ -161,7 +160,6 @@ impl BucketIndex {
         damaged
     }
 
-    /// How the blocks are read.
     pub fn options(&self) -> Arc<ReadOptions> {
         self.state.lock().options.clone()
     }

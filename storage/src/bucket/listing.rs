@@ -48,7 +48,6 @@ pub(super) type BlockLabels = Arc<BTreeMap<String, String>>;
 /// What a list says of a block.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ListedBlock {
-    /// The block.
     #[serde(with = "ulid_text")]
     pub ulid: Ulid,
     /// First timestamp, milliseconds since the Unix epoch.
@@ -372,7 +371,6 @@ pub(super) async fn files_of(
     Ok(files)
 }
 
-/// All objects of a bucket.
 #[derive(Default)]
 pub(super) struct Objects {
     /// Files and sizes of all blocks, also of unfinished ones.

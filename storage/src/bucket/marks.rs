@@ -48,7 +48,6 @@ pub(super) enum NoCompact {
     ByOthers,
 }
 
-/// A deletion mark.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Mark {
     /// Seconds since 1970.

@@ -29,12 +29,9 @@ pub enum Marker {
     Private,
 }
 
-/// A marker that the bucket has.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FoundMarker {
-    /// Its cluster.
     pub cluster: String,
-    /// Its kind.
     pub marker: Marker,
     /// The number of the takeover that wrote it; 0 if it names none.
     pub takeover: u64,
@@ -43,12 +40,10 @@ pub struct FoundMarker {
 }
 
 impl FoundMarker {
-    /// A marker with these properties.
     pub fn new(cluster: &str, marker: Marker, takeover: u64, written_ms: i64) -> FoundMarker {
         FoundMarker { cluster: cluster.to_owned(), marker, takeover, written_ms }
     }
 
-    /// The markers of all clusters.
     pub async fn all(store: &dyn ObjectStore) -> Result<Vec<FoundMarker>, StorageError> {
         let mut found = Vec::new();
         for cluster in Marker::all_clusters(store).await? {
@@ -123,7 +118,6 @@ impl Marker {
         Ok(names.map(str::to_owned).collect())
     }
 
-    /// The clusters that have this marker.
     pub async fn clusters(self, store: &dyn ObjectStore) -> Result<BTreeSet<String>, StorageError> {
         let mut found = BTreeSet::new();
         for cluster in Marker::all_clusters(store).await? {
@@ -134,7 +128,6 @@ impl Marker {
         Ok(found)
     }
 
-    /// Removes that of a cluster, if it has one.
     pub async fn remove(self, store: &dyn ObjectStore, cluster: &str) -> Result<(), StorageError> {
         let path = self.path(cluster);
         unless_gone(store.delete(&path).await).map_err(|error| failed("delete", &path, error))
@@ -153,7 +146,6 @@ impl Marker {
     }
 }
 
-/// Path of an object that a cluster keeps.
 pub(super) fn path_of(cluster: &str, name: &str) -> ObjectPath {
     ObjectPath::from(format!("{FOLDER}/{cluster}/{name}"))
 }

@@ -45,7 +45,6 @@ type Fetch = BoxFuture<'static, Result<Bytes, Arc<object_store::Error>>>;
 /// A request for neighbouring slots.
 #[derive(Clone)]
 struct Request {
-    /// Offset in the object.
     range: Range<u64>,
     bytes: Shared<Fetch>,
 }
@@ -74,7 +73,6 @@ struct PagesState {
     forgotten: u64,
 }
 
-/// The pages that a node has of its bucket.
 pub(crate) struct Pages {
     store: Arc<LimitStore<Arc<dyn ObjectStore>>>,
     bytes_max: usize,
@@ -84,7 +82,6 @@ pub(crate) struct Pages {
     silence: Option<Arc<Silence>>,
 }
 
-/// A file of a block in the bucket.
 pub(crate) struct PagedFile {
     pages: Arc<Pages>,
     ulid: Ulid,
@@ -225,7 +222,6 @@ impl PagesState {
 }
 
 impl PagedFile {
-    /// The object's path.
     pub(crate) fn name(&self) -> &str {
         self.path.as_ref()
     }

@@ -21,7 +21,6 @@ struct Stored {
     arrivals: Arrivals,
 }
 
-/// The file with the list.
 pub struct PrivateList(pub CacheDir);
 
 impl PrivateList {
@@ -37,7 +36,6 @@ impl PrivateList {
         read.await.flatten().unwrap_or_default()
     }
 
-    /// Replaces the saved list.
     pub async fn save(&self, listing: Listing) {
         let CacheDir { files, dir, blocking } = self.0.clone();
         let written = blocking.run(move || -> io::Result<()> {

@@ -28,11 +28,9 @@ pub struct Refreshed {
     pub blocks: usize,
     /// Those of them that are new.
     pub added: usize,
-    /// Blocks that are gone.
     pub removed: usize,
     /// Unfinished uploads: blocks without a `meta.json`.
     pub partial: usize,
-    /// Blocks that are marked for deletion.
     pub marked: usize,
     /// Ignored blocks without an external label for the tenant.
     pub foreign: usize,

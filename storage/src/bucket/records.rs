@@ -14,7 +14,6 @@ const VERSION: u32 = 1;
 /// A backup with the most rules and routes that a cluster accepts is smaller than this.
 const BYTES_MAX: u64 = 128 << 20;
 
-/// A document in a cluster's folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClusterRecord {
     /// Shows how far the cluster got, and when it last ran.

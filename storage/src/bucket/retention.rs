@@ -5,7 +5,6 @@ use ulid::Ulid;
 /// The facts about a local block that decide.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LocalBlock {
-    /// The block.
     pub ulid: Ulid,
     /// End of its time range, exclusive, milliseconds since the Unix epoch.
     pub max_time: i64,

@@ -40,7 +40,6 @@ const SEARCHED_MAX: usize = 1_000;
 /// How long objects stay that no list names any more, in seconds. A slow node may still read them.
 const UNUSED_S: i64 = 86_400;
 
-/// Where an object of a list is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ListKey {
     /// The end of its path.
@@ -80,7 +79,6 @@ struct Last {
     parts: Vec<Arc<ListPart>>,
 }
 
-/// The lists that a cluster has saved.
 pub struct SavedLists {
     store: Arc<dyn ObjectStore>,
     cluster: String,
@@ -94,7 +92,6 @@ pub struct SavedLists {
 }
 
 impl SavedLists {
-    /// The lists of a cluster.
     pub fn new(store: Arc<dyn ObjectStore>, cluster: String, copies: CacheDir) -> SavedLists {
         SavedLists {
             store,
@@ -376,7 +373,6 @@ impl SavedLists {
     }
 }
 
-/// The blocks of each part.
 fn split(listing: &Listing) -> Vec<Vec<Arc<ListedBlock>>> {
     let mut parts = vec![Vec::new()];
     for block in listing.blocks.values() {

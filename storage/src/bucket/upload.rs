@@ -23,17 +23,14 @@ use crate::objstore::FOLDER_OBJECT;
 /// Name of the file that marks a block for deletion.
 pub const DELETION_MARK_FILE: &str = "deletion-mark.json";
 
-/// Counters of an upload.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Uploaded {
-    /// Objects that were written.
     pub objects: usize,
     pub bytes: u64,
     /// Objects that an earlier attempt had written.
     pub objects_there: usize,
 }
 
-/// An upload under way.
 struct Upload<'a> {
     store: &'a dyn ObjectStore,
     files: &'a dyn Files,
@@ -110,7 +107,6 @@ async fn check_unmarked(store: &dyn ObjectStore, ulid: Ulid) -> Result<(), Stora
     }
 }
 
-/// Whether a block is marked for deletion.
 pub async fn is_marked(store: &dyn ObjectStore, ulid: Ulid) -> Result<bool, StorageError> {
     Ok(size_of(store, &object_path(ulid, DELETION_MARK_FILE)).await?.is_some())
 }

@@ -24,7 +24,6 @@ pub(super) const WHY: &str = "it has vanished from the bucket without a deletion
 /// More blocks are remembered as one for each set of labels and resolution.
 const BLOCKS_MAX: usize = 1_000;
 
-/// The vanished blocks of a list.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Vanished {
     /// The claim of the bucket when the list was made.
@@ -77,7 +76,6 @@ impl Listing {
         self.vanished.claim == claim
     }
 
-    /// The vanished blocks of each tenant.
     pub fn vanished_by_tenant(&self, options: &ReadOptions) -> BTreeMap<TenantName, Amount> {
         by_tenant(&self.vanished.blocks, options)
     }

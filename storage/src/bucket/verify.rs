@@ -23,7 +23,6 @@ const CACHE_BYTES: usize = 64 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
     pub block: Ulid,
-    /// What is wrong.
     pub what: String,
 }
 

@@ -21,9 +21,7 @@ pub struct Aggregates<'a> {
     /// Number of raw samples.
     pub count: Option<ChunkView<'a>>,
     pub sum: Option<ChunkView<'a>>,
-    /// The least of them.
     pub min: Option<ChunkView<'a>>,
-    /// The greatest of them.
     pub max: Option<ChunkView<'a>>,
     /// The last of them, plus what earlier resets in this chunk took away. For floats there are two
     /// more samples: the first raw one is in front, and the last raw value follows with the time of
@@ -32,7 +30,6 @@ pub struct Aggregates<'a> {
 }
 
 impl<'a> Aggregates<'a> {
-    /// Splits a chunk with [`ENCODING_AGGREGATES`].
     pub fn of(chunk: ChunkView<'a>) -> Result<Aggregates<'a>, ChunkError> {
         let mut rest = chunk.data;
         Ok(Aggregates {
@@ -53,7 +50,6 @@ impl<'a> Aggregates<'a> {
         Some(ChunkIter::new(encoding, data).ok()?.next()?.ok()?.0)
     }
 
-    /// The data of a chunk with these aggregates.
     pub fn encode(&self) -> Vec<u8> {
         let mut data = Vec::new();
         for entry in [self.count, self.sum, self.min, self.max, self.counter] {

@@ -150,7 +150,6 @@ impl BitWriter<'_, Scratch> {
     }
 }
 
-/// A stream of any length.
 #[derive(Debug, Default)]
 pub(super) struct BitStream {
     pub(super) bytes: Vec<u8>,
@@ -159,7 +158,6 @@ pub(super) struct BitStream {
 }
 
 impl BitStream {
-    /// Appends the bits that `write` pushes.
     #[inline(always)]
     pub(super) fn append(&mut self, write: impl FnOnce(&mut BitWriter<'_>)) {
         let partial = if self.filled == 0 { None } else { self.bytes.pop() };
@@ -271,7 +269,6 @@ impl<'a> BitReader<'a> {
         }
     }
 
-    /// Takes an unsigned varbit number.
     pub(super) fn take_varbit_uint(&mut self) -> Result<u64, Ended> {
         self.take_varbit().map(|(raw, _)| raw)
     }

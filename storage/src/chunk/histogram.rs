@@ -32,7 +32,6 @@ pub const ENCODING_FLOAT_HISTOGRAM: u8 = 3;
 const ENCODING_HISTOGRAM_ST: u8 = 5;
 const ENCODING_FLOAT_HISTOGRAM_ST: u8 = 6;
 
-/// Whether [`HistogramIter`] reads the chunks of an encoding.
 pub fn has_histograms(encoding: u8) -> bool {
     [ENCODING_HISTOGRAM, ENCODING_FLOAT_HISTOGRAM].contains(&encoding) || has_starts(encoding)
 }
@@ -151,7 +150,6 @@ impl Samples {
     }
 }
 
-/// The counts of one of the two encodings.
 trait Count: Sized {
     /// The total or the zero bucket of sample 0.
     fn first_total(reader: &mut BitReader<'_>) -> Result<Self, Ended>;

@@ -16,7 +16,6 @@ use crate::series::Chunk;
 #[derive(Clone, Debug)]
 pub enum Value {
     Float(f64),
-    /// A native histogram.
     Histogram(Arc<FloatHistogram>),
 }
 
@@ -32,7 +31,6 @@ impl Value {
     }
 }
 
-/// Calls `visit` with the time and the value of each sample.
 pub fn for_each_sample(chunk: &Chunk, mut visit: impl FnMut(i64, Value)) -> Result<(), ChunkError> {
     let stale = Value::Float(f64::from_bits(STALE_NAN_BITS));
     match chunk.encoding {

@@ -29,7 +29,6 @@ const NO_WINDOW: u8 = 0xff;
 pub struct XorState {
     /// Bits written, the two bytes of the header included.
     pub bits: u32,
-    /// Samples written.
     pub samples: u16,
     /// Timestamp of the last sample, milliseconds.
     pub last_ms: i64,
@@ -74,7 +73,6 @@ impl XorState {
         Ok(XorState { bits, samples: iter.count, ..last })
     }
 
-    /// Bytes of the chunk so far.
     #[inline]
     pub fn len_bytes(&self) -> usize {
         self.bits.div_ceil(8) as usize
@@ -210,7 +208,6 @@ impl<'a> XorIter<'a> {
         self.count
     }
 
-    /// The next timestamp and value.
     #[inline(always)]
     pub(super) fn next_sample(&mut self) -> Result<Option<(i64, f64)>, ChunkError> {
         let done = self.state.samples;

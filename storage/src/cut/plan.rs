@@ -10,7 +10,6 @@ const SPREAD_MS_MAX: i64 = 600_000;
 /// Decides when parts are cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CutPolicy {
-    /// Length of a window, as the head has it.
     pub window_ms: i64,
     /// How long a window stays open after its end.
     pub grace_ms: i64,
@@ -23,7 +22,6 @@ pub struct CutPolicy {
 /// A part to cut. Close it first, and wait until that is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// Which part.
     pub id: PartId,
     /// When the tenants' turns begin; `i64::MIN` if all tenants are cut at once.
     pub turns_from_ms: i64,

@@ -26,7 +26,6 @@ const CREATED_SERIES_BYTES: u64 = 150;
 /// A checkpoint waits for the journal when it has staged so much, which leaves room for appends.
 const STAGED_BYTES_MAX: usize = 1 << 20;
 
-/// Payloads of frames.
 type Frames = Vec<Vec<u8>>;
 
 /// A checkpoint whose frames are durable. Pass it to [`Head::finish_checkpoint`].

@@ -21,7 +21,6 @@ use super::parts::PartId;
 use crate::StorageError;
 use crate::block::damage::is_damage;
 
-/// Directory of the files within the head's.
 const DIRECTORY: &str = "chunks";
 /// Most files, each of which stays open. The chunks of further parts stay in memory.
 const FILES_MAX: usize = 64;
@@ -33,7 +32,6 @@ const READ_BYTES_MAX: u64 = 256 << 10;
 /// Gets the time of the last sample that may be lost.
 type Recorder = Box<dyn Fn(i64) -> io::Result<()> + Send + Sync>;
 
-/// All chunk files of a head.
 pub(crate) struct ChunkFiles {
     files: Arc<dyn Files>,
     dir: PathBuf,
@@ -76,7 +74,6 @@ impl Extent {
     }
 }
 
-/// A chunk in a file.
 #[derive(Clone, Copy, Debug)]
 pub struct Place {
     pub offset: u64,
@@ -212,7 +209,6 @@ impl ChunkFiles {
         self.live.lock().iter().filter(|(_, file)| file.is_inherited).map(|(id, _)| *id).collect()
     }
 
-    /// Bytes of all files.
     pub fn bytes(&self) -> u64 {
         let live: u64 = self.live.lock().values().map(|file| file.end()).sum();
         live + self.retired.lock().iter().map(|(_, file)| file.end()).sum::<u64>()
@@ -359,7 +355,6 @@ impl ChunkReads {
         at..self.bytes
     }
 
-    /// Length of the buffer.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -438,7 +433,6 @@ impl Head {
         damaged.map(|(id, _)| *id).collect()
     }
 
-    /// Bytes of the files with spilled chunks.
     pub fn spilled_bytes(&self) -> u64 {
         self.chunk_files.bytes()
     }

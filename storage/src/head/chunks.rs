@@ -32,7 +32,6 @@ pub(crate) struct Closed {
     pub span_ms: u32,
     /// Next chunk of the series, whose last timestamp is not greater; or next free line.
     pub next: u32,
-    /// Part that the chunk belongs to.
     pub part: PartIndex,
     /// Its bytes in the slab, or the low bits of its offset in the part's file.
     pub data: u32,

@@ -12,7 +12,6 @@ use super::select::Wanted;
 use super::{Head, StorageError, TestedPairs};
 use crate::series::Selection;
 
-/// What the head has of deleted samples.
 #[derive(Debug, Default)]
 pub struct DeletedInHead {
     /// The deletions that cover some of its samples or exemplars.

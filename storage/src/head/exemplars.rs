@@ -31,7 +31,6 @@ const EXEMPLAR_BYTES: u64 = 128;
 const SERIES_BYTES: u64 = 800;
 const TENANT_BYTES: u64 = 2048;
 
-/// Exemplars of all tenants.
 #[derive(Debug, Default)]
 pub struct Exemplars {
     tenants: BTreeMap<TenantName, Tenant>,
@@ -110,7 +109,6 @@ impl Tenant {
         }
     }
 
-    /// The series from behind this one on.
     fn series_after(&self, after: Option<&Labels>) -> impl Iterator<Item = &Series> + use<'_> {
         let start = after.map_or(Bound::Unbounded, |labels| Bound::Excluded(labels.to_bytes()));
         self.series.range((start, Bound::Unbounded)).map(|(_, series)| series)

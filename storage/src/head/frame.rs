@@ -22,7 +22,6 @@ pub(crate) const KIND_SHORT_RECORD: u8 = 8;
 /// Kind of a frame with a [`super::packed_frame::PackedFrame`].
 pub(crate) const KIND_PACKED_SERIES: u8 = 9;
 
-/// A chunk in a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedChunk {
     pub part: PartId,
@@ -43,7 +42,6 @@ impl SavedChunk {
     }
 }
 
-/// A series in a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SavedSeries {
     pub tenant: TenantName,
@@ -53,7 +51,6 @@ pub struct SavedSeries {
     pub chunks: Vec<SavedChunk>,
 }
 
-/// A frame of a partition.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Frame<'a> {
     /// Samples, metadata or exemplars.
@@ -81,7 +78,6 @@ impl Frame<'_> {
         matches!(self, Frame::Drop(_) | Frame::Checkpoint(_) | Frame::CheckpointEnd(_))
     }
 
-    /// Appends the frame's payload.
     pub fn encode(&self, out: &mut Vec<u8>) {
         match self {
             Frame::Record(record) => {
@@ -123,7 +119,6 @@ impl Frame<'_> {
         }
     }
 
-    /// Reads a payload.
     pub fn decode(payload: &[u8]) -> Result<Frame<'_>, StorageError> {
         let (kind, mut rest) = payload.split_first().ok_or_else(malformed)?;
         let rest = &mut rest;

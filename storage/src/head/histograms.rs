@@ -32,7 +32,6 @@ pub(crate) struct SeriesHistograms {
     /// Time of the newest histogram that the series ever had.
     pub last_ms: Option<i64>,
     open: Option<(PartIndex, HistogramEncoder)>,
-    /// Bodies by time and part.
     late: BTreeMap<(i64, PartIndex), Box<[u8]>>,
     late_bytes: usize,
 }
@@ -92,7 +91,6 @@ impl SeriesHistograms {
         open.chain(self.late.keys().map(|(_, part)| *part))
     }
 
-    /// Calls `visit` with its samples as chunks.
     pub fn visit(&self, mut visit: impl FnMut(PartIndex, ChunkView<'_>)) {
         self.open.iter().for_each(|(part, encoder)| visit(*part, encoder.view()));
         self.late_chunks().iter().for_each(|(part, chunk)| visit(*part, chunk.view()));

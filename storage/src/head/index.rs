@@ -47,12 +47,10 @@ impl Index {
         grown - (before - self.pairs.len()) as i64 * PAIR_BYTES
     }
 
-    /// Number of series.
     pub fn series(&self) -> usize {
         self.all.len()
     }
 
-    /// Number of series with a pair.
     pub fn series_with(&self, name: NameId, pair: PairId) -> usize {
         self.pairs.get(&(name, pair)).map_or(0, Postings::len)
     }
@@ -71,7 +69,6 @@ impl Index {
         std::iter::successors(first_from(0), |name| first_from(name.checked_add(1)?)).collect()
     }
 
-    /// All pairs with a name.
     pub(crate) fn pairs_of(&self, name: NameId) -> impl Iterator<Item = (PairId, &Postings)> {
         let range = (name, PairId::MIN)..=(name, PairId::MAX);
         self.pairs.range(range).map(|((_, pair), postings)| (*pair, postings))

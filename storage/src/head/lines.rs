@@ -40,7 +40,6 @@ pub(crate) struct Hot {
     pub last_delta: u32,
     /// Bytes of the open chunk in the partition's slab; [`super::slab::NONE`] without one.
     pub tail: u32,
-    /// Index of the tenant in the partition.
     pub tenant: u32,
     /// Part that the open chunk belongs to.
     pub part: u32,
@@ -65,7 +64,6 @@ pub(crate) struct Hot {
 }
 
 impl Hot {
-    /// Whether the slot is in use.
     #[inline]
     pub fn is_live(&self) -> bool {
         self.flags & FLAG_LIVE != 0
@@ -141,7 +139,6 @@ pub struct Lines<T> {
 impl<T: Default> Lines<T> {
     const PER_BLOCK: usize = LINES_BLOCK_BYTES / size_of::<T>();
 
-    /// Number of lines.
     pub fn len(&self) -> u32 {
         self.len
     }

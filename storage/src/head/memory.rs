@@ -22,7 +22,6 @@ pub struct Memory {
     exemplars: AtomicU64,
 }
 
-/// How much memory a head uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct MemoryUse {
     /// Bytes that it holds, with room for the next samples of each series.
@@ -84,7 +83,6 @@ impl Memory {
 }
 
 impl Head {
-    /// How much memory the head uses.
     pub fn memory(&self) -> MemoryUse {
         self.shared().memory.in_use()
     }

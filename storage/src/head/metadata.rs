@@ -60,7 +60,6 @@ struct Stored {
 struct Families {
     entries: BTreeMap<String, Stored>,
     bytes: usize,
-    /// Bytes of memory.
     held_bytes: u64,
 }
 
@@ -112,11 +111,9 @@ fn is_too_long(entry: &MetadataEntry) -> bool {
         || entry.unit.len() > METADATA_UNIT_BYTES_MAX
 }
 
-/// Metadata of all tenants.
 #[derive(Debug, Default)]
 pub struct Metadata {
     tenants: BTreeMap<TenantName, Families>,
-    /// Bytes of memory for all entries.
     held_bytes: u64,
     /// Cluster time of the last search for expired entries.
     swept_ms: Option<i64>,
@@ -266,7 +263,6 @@ fn first_frame<'a>(
     })
 }
 
-/// The payload of a metadata frame.
 pub(super) fn encode(batch: &MetadataBatch) -> Vec<u8> {
     let mut record = Vec::new();
     let mut payload = Vec::new();
@@ -314,12 +310,10 @@ impl Head {
         self.shared().memory.set_metadata(metadata.held_bytes());
     }
 
-    /// Tenants with metadata, by name.
     pub fn metadata_tenants(&self) -> Vec<TenantName> {
         self.metadata_store().lock().tenants()
     }
 
-    /// Metadata of a tenant's metric families, by name.
     pub fn metadata(&self, tenant: &TenantName) -> Vec<MetadataEntry> {
         let metadata = self.metadata_store().lock();
         let families = metadata.tenants.get(tenant);

@@ -60,7 +60,6 @@ pub enum MetricLimit {
 }
 
 impl MetricLimit {
-    /// Its key in the limits file.
     pub fn key(self) -> &'static str {
         match self {
             MetricLimit::Series => "max_global_series_per_metric",
@@ -88,13 +87,11 @@ impl MetricRefusal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitedMetric {
     pub tenant: TenantName,
-    /// Its name.
     pub metric: String,
     /// The label that causes its growth; empty if it has none.
     pub label: String,
     /// Why it was refused.
     pub limit: MetricLimit,
-    /// Its series in this head.
     pub series: u64,
 }
 
@@ -117,7 +114,6 @@ struct Refused {
     count: u64,
     /// The recent refusals that another node has not overruled.
     upheld: u64,
-    /// Whether rules write the metric.
     is_of_rules: bool,
     label: Option<Arc<str>>,
     /// By how many votes `label` leads, as in the majority vote of Boyer and Moore.

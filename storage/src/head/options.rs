@@ -8,11 +8,9 @@ use crate::StorageError;
 
 /// Maximum number of partitions.
 pub const PARTITIONS_MAX: usize = 256;
-/// Shortest window.
 pub(crate) const WINDOW_MS_MIN: i64 = 1_000;
 /// Longest window; offsets within one fit 32 bits.
 pub(crate) const WINDOW_MS_MAX: i64 = 31 * 24 * 3_600_000;
-/// Samples in a chunk.
 pub(crate) const CHUNK_SAMPLES_MAX: u8 = 120;
 /// Samples in a journal frame. Larger batches make several frames.
 pub(crate) const FRAME_SAMPLES_MAX: usize = 16_384;
@@ -48,7 +46,6 @@ pub(crate) const METADATA_FAMILY_BYTES_MAX: usize = 1 << 10;
 pub(crate) const METADATA_HELP_BYTES_MAX: usize = 4 << 10;
 pub(crate) const METADATA_UNIT_BYTES_MAX: usize = 256;
 
-/// Settings of a head.
 #[derive(Clone, Debug)]
 pub struct HeadOptions {
     /// Number of partitions of a new data directory, a power of two up to [`PARTITIONS_MAX`]. An

@@ -22,7 +22,6 @@ use super::symbols::{NameId, PairId, Symbols};
 use super::table::{Table, spread};
 use super::tenants::{TenantCounts, TenantSeries};
 
-/// State that all partitions of a head share.
 #[derive(Debug, Default)]
 pub struct Shared {
     /// Label pairs of all series. Locked after a partition, never before one.
@@ -51,25 +50,19 @@ const SERIES_SLAB_BYTES: u64 = 192;
 /// What a tenant takes beside its series.
 const TENANT_BYTES: u64 = 512;
 
-/// Index of a tenant in its partition.
 pub(crate) type TenantIndex = u32;
 
-/// A tenant with series in this partition.
 #[derive(Debug)]
 pub(crate) struct Tenant {
     pub name: TenantName,
-    /// Its series by labels.
     pub index: Index,
-    /// Samples in memory.
     pub samples: u64,
     /// Its series in all partitions.
     pub(super) series: Arc<TenantSeries>,
 }
 
-/// Counters since the start.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counters {
-    /// Samples stored.
     pub appended: u64,
     /// Samples that were already stored.
     pub duplicates: u64,
@@ -111,7 +104,6 @@ pub(crate) struct Partition {
     pub(super) scratch: Scratch,
     /// For the spilled chunk that an append compares a sample with.
     pub(super) read_buffer: RefCell<Vec<u8>>,
-    /// Bytes of the tenants' indexes.
     index_bytes: u64,
     /// What [`Memory`] counts for this partition.
     counted_bytes: u64,
@@ -202,7 +194,6 @@ impl Partition {
         self.find(*self.tenants_by_name.get(tenant)?, id)
     }
 
-    /// Id of the series in a slot.
     pub(super) fn id_of(&self, slot: u32) -> SeriesId {
         self.hot.at(slot).id
     }
@@ -300,7 +291,6 @@ impl Partition {
         (0..count).map(move |_| take_uvarint(&mut bytes).unwrap_or(u64::MAX) as PairId)
     }
 
-    /// Labels of a series.
     pub(super) fn labels_of(&self, slot: u32, symbols: &Symbols) -> Labels {
         symbols.labels(self.pairs_of(slot))
     }

@@ -27,7 +27,6 @@ pub struct PartId {
 /// A part of one partition that has, or had, samples.
 #[derive(Clone, Debug)]
 pub struct Part {
-    /// Which part.
     pub id: PartId,
     /// Whether samples may still be added.
     pub open: bool,
@@ -35,7 +34,6 @@ pub struct Part {
     pub closed_position: Position,
     /// Whether readers ignore it, because it waits to be swept.
     pub dropped: bool,
-    /// Samples in it.
     pub samples: u64,
     /// Journal position of its first samples.
     pub first_position: Position,
@@ -60,7 +58,6 @@ pub struct ClosedWindows {
     pub next: Vec<PartId>,
 }
 
-/// The last closing of a window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Closing {
     /// Number of the part that takes samples now.
@@ -69,7 +66,6 @@ struct Closing {
     position: Position,
 }
 
-/// All windows and parts of a partition.
 #[derive(Debug)]
 pub struct Parts {
     window_ms: i64,
@@ -243,7 +239,6 @@ impl Parts {
         self.list.iter_mut().flatten()
     }
 
-    /// Index of a part, unless it is dropped.
     pub(crate) fn index_of(&self, id: PartId) -> Option<PartIndex> {
         self.by_id.get(&id).copied().filter(|index| !self.at(*index).dropped)
     }
@@ -275,7 +270,6 @@ impl Parts {
     }
 }
 
-/// Start of the window of `window_ms` that holds a timestamp.
 pub(crate) fn window_start(timestamp_ms: i64, window_ms: i64) -> i64 {
     timestamp_ms.saturating_sub(timestamp_ms.rem_euclid(window_ms))
 }

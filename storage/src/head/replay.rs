@@ -41,7 +41,6 @@ const UNKNOWN: SeriesId = SeriesId(u128::MAX);
 /// Counters of a replay. Damaged frames are in the journal's report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ReplayStats {
-    /// Frames applied.
     pub frames: u64,
     /// Frames before the checkpoint.
     pub skipped_frames: u64,
@@ -62,7 +61,6 @@ enum Phase {
     Whole,
 }
 
-/// State of a replay.
 pub(super) struct Replay<'a> {
     streams: Vec<Stream>,
     shared: &'a Shared,
@@ -102,7 +100,6 @@ struct Outcome {
     malformed: Vec<Damage>,
 }
 
-/// What a replay has made.
 pub(super) struct Restored {
     pub partitions: Vec<Partition>,
     /// The partitions of which no frame of the checkpoint was left. They are empty.

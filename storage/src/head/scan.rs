@@ -9,22 +9,17 @@ use crate::series::Selection;
 /// Where a walk goes on. The default is the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ScanPosition {
-    /// Number of the partition.
     pub partition: u32,
-    /// Name of the tenant.
     pub tenant: String,
-    /// Slot of the series.
     pub slot: u32,
 }
 
-/// A series as a walk sees it.
 #[derive(Clone, Copy, Debug)]
 pub struct ScannedSeries<'a> {
     pub tenant: &'a TenantName,
     pub id: SeriesId,
     /// Its labels, each in its canonical encoding.
     pub pairs: &'a [&'a [u8]],
-    /// Number of its chunks.
     pub chunks: u32,
     /// Time of its first sample.
     pub min_ms: i64,

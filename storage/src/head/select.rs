@@ -56,7 +56,6 @@ struct Packer<'s> {
     freed: u64,
 }
 
-/// A chunk with borrowed bytes.
 pub(super) struct ChunkRef<'a> {
     pub part: PartIndex,
     /// Whether it is the open chunk of floats.

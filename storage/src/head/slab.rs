@@ -24,7 +24,6 @@ const PAGE_BYTES_MAX: usize = 256 << 10;
 /// division.
 #[derive(Debug)]
 struct Class {
-    /// Bytes of a block.
     size: usize,
     /// Blocks of a page, as a power of two.
     page_shift: u32,
@@ -119,7 +118,6 @@ impl Class {
         (number << self.page_shift | within, if fresh { size } else { 0 })
     }
 
-    /// Number of a page with room for a block.
     fn page_with_room(&mut self) -> u32 {
         if let Some(number) = self.roomy.last() {
             return *number;
@@ -267,7 +265,6 @@ impl Slab {
         fresh
     }
 
-    /// Bytes of blocks in use.
     pub fn live_bytes(&self) -> u64 {
         self.live_bytes
     }

@@ -41,7 +41,6 @@ pub(crate) struct HeadState {
 }
 
 impl HeadState {
-    /// Whether a directory has a state.
     pub fn exists(files: &dyn Files, dir: &Path) -> io::Result<bool> {
         files.exists(&dir.join(NAME))
     }

@@ -6,22 +6,16 @@ use proto::TenantName;
 
 use super::Head;
 
-/// Series and samples of a tenant in the head.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TenantStats {
     pub tenant: TenantName,
-    /// Series in memory.
     pub series: u64,
-    /// Samples in memory.
     pub samples: u64,
 }
 
-/// Sizes and counters of a partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionStats {
-    /// Series in memory.
     pub series: u64,
-    /// Closed chunks in memory.
     pub closed_chunks: u64,
     /// Out-of-order samples that are not in a chunk yet.
     pub side_samples: u64,
@@ -39,7 +33,6 @@ pub struct PartitionStats {
     pub out_of_order: u64,
 }
 
-/// Sizes and counters of the head.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeadStats {
     /// By partition number.
@@ -51,7 +44,6 @@ pub struct HeadStats {
 }
 
 impl HeadStats {
-    /// Series in memory.
     pub fn series(&self) -> u64 {
         self.partitions.iter().map(|partition| partition.series).sum()
     }
@@ -63,7 +55,6 @@ impl HeadStats {
 }
 
 impl Head {
-    /// Tenants with series in memory.
     pub fn tenant_stats(&self) -> Vec<TenantStats> {
         let mut tenants: BTreeMap<TenantName, (u64, u64)> = BTreeMap::new();
         for number in 0..self.partitions() {

@@ -15,9 +15,7 @@ use super::lines::Lines;
 use super::slab::Slab;
 use super::table::{Table, spread};
 
-/// Number of a label pair.
 pub type PairId = u32;
-/// Number of a label name.
 pub type NameId = u32;
 
 /// About how many bytes a label name takes beside its text.
@@ -140,7 +138,6 @@ impl Symbols {
         }
     }
 
-    /// Canonical bytes of a pair.
     #[inline]
     pub fn pair(&self, id: PairId) -> &[u8] {
         let symbol = self.symbols.at(id);
@@ -159,7 +156,6 @@ impl Symbols {
         value
     }
 
-    /// Name number of a pair.
     pub fn name_of(&self, id: PairId) -> NameId {
         self.symbols.at(id).name
     }
@@ -169,7 +165,6 @@ impl Symbols {
         self.names.get(name).copied()
     }
 
-    /// Number of the pairs with a name, of all tenants.
     pub(crate) fn pairs_with(&self, id: NameId) -> usize {
         self.name_list[id as usize].pairs as usize
     }
@@ -185,7 +180,6 @@ impl Symbols {
         if pair.is_empty() { None } else { self.find(self.hash(pair), pair) }
     }
 
-    /// The label set of these pairs.
     pub fn labels(&self, pairs: impl Iterator<Item = PairId> + Clone) -> Labels {
         let bytes: usize = pairs.clone().map(|id| self.pair(id).len()).sum();
         let mut joined = Vec::with_capacity(bytes);
@@ -198,7 +192,6 @@ impl Symbols {
         self.freed
     }
 
-    /// Bytes held for symbols and their table.
     pub fn held_bytes(&self) -> u64 {
         let lines = u64::from(self.symbols.len()) * size_of::<Symbol>() as u64;
         let free = self.free.capacity() as u64 * size_of::<PairId>() as u64;

@@ -66,12 +66,10 @@ impl Table {
         self.entries += section.entries.len() - before;
     }
 
-    /// Removes a slot that is in the table.
     pub fn remove(&mut self, hash: u64, slot: u32) {
         self.sections[hash as usize % SECTIONS].remove((hash >> 32) as u32, slot);
     }
 
-    /// Bytes of all sections.
     pub fn held_bytes(&self) -> u64 {
         (self.entries * size_of::<Entry>()) as u64
     }

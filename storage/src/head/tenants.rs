@@ -22,7 +22,6 @@ pub trait Quota: Debug + Send + Sync {
     fn is_paid_for(&self, tenant: &TenantName, labels: &Labels) -> bool;
     /// Called for each series that a write has created.
     fn note_series(&self, tenant: &TenantName, labels: &Labels);
-    /// What limits the series of a tenant's metrics in this head.
     fn metric_limits(&self, tenant: &TenantName) -> MetricLimits;
     /// Whether a metric is exempt from those limits. Asked only for one that would be refused.
     fn is_exempt(&self, tenant: &TenantName, metric: &str) -> bool;
@@ -78,7 +77,6 @@ impl Drop for Room {
 pub struct TenantCounts {
     pub(super) all: RwLock<BTreeMap<TenantName, Arc<TenantSeries>>>,
     quota: OnceLock<Arc<dyn Quota>>,
-    /// Sum of the tenants' bytes.
     bytes: AtomicU64,
 }
 
@@ -88,7 +86,6 @@ fn weight(series: u64, label_bytes: usize) -> u64 {
 }
 
 impl TenantCounts {
-    /// The counter of a tenant.
     pub fn of(&self, tenant: &TenantName) -> Arc<TenantSeries> {
         if let Some(known) = self.all.read().get(tenant) {
             return known.clone();
@@ -223,7 +220,6 @@ impl Head {
         present.map(|(name, of)| (name.clone(), of.counted.load(Ordering::Relaxed))).collect()
     }
 
-    /// Series of each tenant.
     pub fn tenant_series(&self) -> Vec<(TenantName, u64)> {
         let all = self.shared().tenants.all.read();
         let counts = all.iter().map(|(name, of)| (name.clone(), of.count.load(Ordering::Relaxed)));

@@ -13,10 +13,8 @@ use super::partition::Partition;
 use super::parts::PartId;
 use super::{Head, StorageError};
 
-/// A part of a window, over all partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartInfo {
-    /// Which part.
     pub id: PartId,
     /// Whether all partitions have closed it, also those without samples of it.
     pub closed: bool,
@@ -115,7 +113,6 @@ impl Head {
             .try_for_each(|number| self.check_closed(&self.partition(number).lock(), id))
     }
 
-    /// Tenants that may have samples in a part.
     pub(crate) fn tenants_of_part(&self, id: PartId) -> Vec<TenantName> {
         let mut tenants = BTreeSet::new();
         for number in 0..self.partitions() {
@@ -292,7 +289,6 @@ impl Partition {
         vacant
     }
 
-    /// All series of a tenant.
     pub(super) fn all_of(&self, tenant: &TenantName) -> Option<super::select::Candidates> {
         let index = *self.tenants_by_name.get(tenant)?;
         let slots = self.tenant(index).index.all();

@@ -16,7 +16,6 @@ use crate::block::{BlockMeta, COPY_LABEL, META_BYTES_MAX, META_FILE};
 use crate::bucket::DELETION_MARK_FILE;
 use crate::merge::packing::StandardCopy;
 
-/// Most listings of the directory.
 const ROUNDS_MAX: usize = 100;
 pub(super) const TOMBSTONES_FILE: &str = "tombstones";
 /// Magic number, version and checksum.

@@ -36,7 +36,6 @@ pub enum Writer {
     Cortex,
 }
 
-/// A block of the source.
 struct Block {
     /// Without its sources, which take much memory as text.
     meta: BlockMeta,

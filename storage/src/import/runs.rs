@@ -241,7 +241,6 @@ impl Run {
     }
 }
 
-/// The unread bytes of a run.
 struct Span {
     file: Arc<dyn File>,
     rest: Range<u64>,

@@ -21,7 +21,6 @@ const ERRORS_MAX: usize = 10;
 const REPORT_EVERY_LINES: u64 = 1 << 16;
 pub(super) const CHUNK_SAMPLES: usize = 120;
 
-/// How a text is imported.
 #[derive(Clone, Debug)]
 pub struct TextOptions {
     /// How its timestamps are read.
@@ -177,7 +176,6 @@ pub(super) fn read_line(
     input.take(bytes_max as u64 + 1).read_until(b'\n', line)
 }
 
-/// The chunks of a series.
 #[derive(Default)]
 struct Content {
     samples: Vec<(i64, f64)>,

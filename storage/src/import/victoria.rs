@@ -58,7 +58,6 @@ pub struct ExportOptions {
 }
 
 impl ExportOptions {
-    /// The options for these times.
     pub fn new(times: Range<i64>, scratch: &Path) -> ExportOptions {
         ExportOptions { times, scratch: scratch.to_owned(), block_bytes: 192 << 20 }
     }

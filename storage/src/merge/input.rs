@@ -22,7 +22,6 @@ use crate::bucket::remnants::private_pages;
 use crate::bucket::upload::size_of;
 use crate::series::Chunk;
 
-/// Where an input is.
 #[derive(Clone, Copy)]
 pub(super) enum Location<'a> {
     /// Below this folder.
@@ -41,7 +40,6 @@ pub(super) struct InputFiles {
     pub(super) erasure: InputErasure,
 }
 
-/// An input, at one of its series.
 pub(super) struct Input {
     ulid: Ulid,
     stats: BlockStats,

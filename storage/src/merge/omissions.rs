@@ -12,7 +12,6 @@ use crate::block::verify::give_way;
 use crate::block::{BlockMeta, ReadOptions};
 use crate::erase::{may_have, trim};
 
-/// The tombstones of a merge's tenant.
 #[derive(Clone, Copy)]
 pub(crate) struct Erasing<'a> {
     pub(crate) tombstones: &'a [Tombstone],
@@ -20,7 +19,6 @@ pub(crate) struct Erasing<'a> {
     pub(crate) options: Option<&'a ReadOptions>,
 }
 
-/// What is deleted in one input.
 #[derive(Default)]
 pub(super) struct InputErasure {
     /// Tombstones with the ascending ids of the series that they match.

@@ -79,12 +79,10 @@ impl StandardCopy {
         Ok(StandardCopy { folder, meta })
     }
 
-    /// The block's directory.
     pub fn dir(&self) -> PathBuf {
         self.folder.dir.join(self.meta.ulid.to_string())
     }
 
-    /// The block's meta.
     pub fn meta(&self) -> &BlockMeta {
         &self.meta
     }

@@ -68,7 +68,6 @@ pub(super) struct SeriesMerge {
     /// Sorted by time.
     inputs: Vec<Input>,
     treatment: Treatment,
-    /// The time of the result.
     times_ms: RangeInclusive<i64>,
     /// The least labels of all inputs.
     labels: Vec<LabelReference>,

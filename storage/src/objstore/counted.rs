@@ -19,7 +19,6 @@ const WATCHED_BYTES_MAX: u64 = 4 << 20;
 /// Objects in a page of a list, as S3 and GCS make them.
 const PAGE_OBJECTS: usize = 1_000;
 
-/// A request that has ended, with its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CountedRequest {
     /// `get`, `head`, `put`, `list` or `delete`.
@@ -30,7 +29,6 @@ pub struct CountedRequest {
     pub bytes: u64,
 }
 
-/// Gets each request.
 pub type RequestCounter = Arc<dyn Fn(CountedRequest) + Send + Sync>;
 
 #[derive(Clone)]

@@ -32,7 +32,6 @@ const UNREADABLE_ERRORS: [i32; 2] = [5, 40];
 #[derive(Debug)]
 pub(super) struct Directory {
     root: PathBuf,
-    /// The folder with the blocks.
     prefix: Path,
     files: LocalFileSystem,
 }

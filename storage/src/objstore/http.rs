@@ -27,7 +27,6 @@ const REASON_CHARS_MAX: usize = 300;
 const COMPLETION: &str = "response_header_timeout";
 const COMPLETION_MAX: Duration = Duration::from_secs(86_400);
 
-/// The keys of `http_config`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct HttpOptions {
     pub(super) skips_verify: bool,

@@ -97,20 +97,17 @@ impl<'a> Section<'a> {
         scalar(node).and_then(boolean).ok_or_else(|| self.fault(key, "is not true or false"))
     }
 
-    /// A whole number.
     pub(super) fn number(&mut self, key: &str) -> Result<Option<u64>, StorageError> {
         let Some(node) = self.take(key) else { return Ok(None) };
         let number = scalar(node).and_then(whole_number);
         number.map(Some).ok_or_else(|| self.fault(key, "is no whole number"))
     }
 
-    /// A mapping below this one.
     pub(super) fn section(&mut self, key: &str) -> Result<Section<'a>, StorageError> {
         let path = format!("{}{key}.", self.path);
         Section::open(&path, self.take(key))
     }
 
-    /// A mapping of any keys to texts.
     pub(super) fn texts(&mut self, key: &str) -> Result<BTreeMap<String, String>, StorageError> {
         let mut section = self.section(key)?;
         let keys = section.values.into_iter().flat_map(Map::keys);

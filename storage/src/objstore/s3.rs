@@ -29,7 +29,6 @@ const VIRTUAL_HOSTS: [&str; 3] = [".amazonaws.com", ".amazonaws.com.cn", ".aliyu
 /// The keys of Thanos' S3 configuration that say where the bucket is, and who asks.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct S3Config {
-    /// Name of the bucket.
     pub bucket: String,
     /// `host:port`, without a scheme.
     pub endpoint: String,
@@ -38,7 +37,6 @@ pub struct S3Config {
     /// Key id. If it is empty, the credentials come from the environment.
     pub access_key: String,
     pub secret_key: Secret,
-    /// Token of temporary credentials.
     pub session_token: Secret,
     /// Plain HTTP.
     pub insecure: bool,
@@ -46,7 +44,6 @@ pub struct S3Config {
     pub insecure_skip_verify: bool,
     /// Whether the bucket's name is a part of the host name, and not of the path.
     pub virtual_hosted: bool,
-    /// Retries of a request.
     pub max_retries: Option<usize>,
 }
 

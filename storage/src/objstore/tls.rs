@@ -76,7 +76,6 @@ impl TlsFiles {
         Ok(files)
     }
 
-    /// Reads the files.
     pub(super) fn client(&self, server: Server<'_>) -> Result<ClientBuilder, StorageError> {
         let client = ClientBuilder::new().https_only(!server.is_plain());
         let own = self.own_certificate()?;

@@ -15,7 +15,6 @@ use serde_saphyr::granit_parser::{
 use super::invalid;
 use crate::StorageError;
 
-/// Deepest nesting.
 const DEPTH_MAX: usize = 16;
 /// Most values, with each alias counted as all that it stands for.
 const NODES_MAX: usize = 100_000;
@@ -43,7 +42,6 @@ pub(super) type Map = BTreeMap<String, Entry>;
 
 #[derive(Clone)]
 pub(super) struct Entry {
-    /// Line of the key.
     pub(super) line: usize,
     pub(super) node: Rc<Node>,
 }

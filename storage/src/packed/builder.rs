@@ -14,11 +14,9 @@ use crate::series::ChunkView;
 #[derive(Debug, Default)]
 pub(crate) struct PairNumbers {
     table: HashTable<u32>,
-    /// The key of each number.
     keys: Vec<u64>,
 }
 
-/// Builds a [`PackedGroup`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GroupBuilder {
     /// Buffer 0, which has the chunks that were copied.

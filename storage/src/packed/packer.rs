@@ -65,7 +65,6 @@ impl SeriesPacker {
         packed
     }
 
-    /// All that was added.
     pub fn finish(mut self) -> PackedSeries {
         if let Some((tenant, group)) = self.group {
             self.packed.push_group(tenant, group);

@@ -42,13 +42,11 @@ impl RetentionRule {
         self.days
     }
 
-    /// Its selector in PromQL.
     pub fn selector(&self) -> String {
         let each = self.matchers.iter().map(|(name, op, value)| format!("{name}{op}{value:?}"));
         format!("{{{}}}", Vec::from_iter(each).join(", "))
     }
 
-    /// The labels that it matches.
     pub fn label_names(&self) -> impl Iterator<Item = &str> {
         self.matchers.iter().map(|(name, ..)| name.as_str())
     }
@@ -58,7 +56,6 @@ impl RetentionRule {
         self.matchers.iter().map(|(name, _, value)| name.len() + value.len() + 16).sum()
     }
 
-    /// Its matchers.
     pub fn compile(&self) -> Option<Vec<Matcher>> {
         let each = self.matchers.iter().map(|(name, op, value)| Matcher::new(name, *op, value));
         let compiled = each.collect::<Result<_, _>>();

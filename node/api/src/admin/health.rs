@@ -9,7 +9,6 @@ use read::sources::views::is_kept;
 
 use crate::responses::status::RingHealth;
 
-/// What one node knows of its cluster.
 pub(super) struct ClusterView {
     pub state: Arc<ClusterState>,
     /// Without a lease only this node: the last heartbeat's list is out of date.

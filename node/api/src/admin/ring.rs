@@ -13,7 +13,6 @@ use super::health::ClusterView;
 use super::{AdminEdge, failed};
 use crate::responses::ring::{AcceptedLoss, ChangedNode, Ring, RingNode, Rings};
 
-/// Answers with all hashrings.
 pub async fn show(request: HttpRequest, edge: web::Data<AdminEdge>) -> HttpResponse {
     let view = ClusterView::of(&edge.cluster);
     let ClusterView { state, live, voters, .. } = &view;

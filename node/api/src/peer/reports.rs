@@ -46,7 +46,6 @@ pub struct Reporter {
     pub tenant_label: String,
 }
 
-/// The reports of the nodes.
 pub(crate) struct Gathered<T> {
     pub reports: Vec<(NodeId, T)>,
     /// Names of the members without a report, sorted.

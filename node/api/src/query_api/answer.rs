@@ -30,7 +30,6 @@ const BYTES_PER_SECOND_MIN: u64 = 256 << 10;
 
 /// The answer of an evaluated query. Writing it cannot fail.
 pub enum Answer {
-    /// The finished body.
     Whole(Body),
     /// A body that is sent in pieces.
     Large(Arc<LargeAnswer>),

@@ -13,7 +13,6 @@ use tokio::time::{Duration, Instant, timeout_at};
 
 use super::reply::ApiError;
 
-/// Most bytes of a form.
 const FORM_BYTES_MAX: usize = 1 << 20;
 /// Time limit for reading a form.
 const FORM_DEADLINE: Duration = Duration::from_secs(15);

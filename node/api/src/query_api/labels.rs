@@ -226,7 +226,6 @@ impl io::Write for Length {
     }
 }
 
-/// A label set as an object of JSON.
 pub(super) struct LabelObject<'l>(pub &'l Labels);
 
 impl Serialize for LabelObject<'_> {

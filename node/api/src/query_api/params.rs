@@ -20,7 +20,6 @@ const SELECTORS_MAX: usize = 10_000;
 pub(crate) struct Params(Vec<(String, String)>);
 
 impl Params {
-    /// Reads the parameters of a request.
     pub fn of(request: &HttpRequest, body: &[u8]) -> Result<Params, ApiError> {
         let has_form = [Method::POST, Method::PUT].contains(request.method());
         let mut all = if has_form { form_pairs(request, body)? } else { Vec::new() };
@@ -60,7 +59,6 @@ impl Params {
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     }
 
-    /// All values of a parameter.
     pub fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
         self.0.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
     }
@@ -96,7 +94,6 @@ impl Params {
         duration_ms(self.get(name).unwrap_or("")).map_err(|why| invalid(name, &why))
     }
 
-    /// A truth value.
     pub fn flag(&self, name: &str, default: bool) -> Result<bool, ApiError> {
         match self.get(name) {
             None => Ok(default),
@@ -123,7 +120,6 @@ impl Params {
         parsed.map_err(|_| ApiError::bad_data(format!("{name} must be a number")))
     }
 
-    /// The texts of all `match[]`.
     pub fn selector_texts(&self) -> Result<Vec<String>, ApiError> {
         let texts: Vec<String> = self.all("match[]").map(str::to_owned).collect();
         if texts.len() > SELECTORS_MAX {

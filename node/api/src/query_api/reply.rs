@@ -36,7 +36,6 @@ impl ApiError {
         self.status == StatusCode::UNPROCESSABLE_ENTITY
     }
 
-    /// A parameter is invalid.
     pub(crate) fn bad_data(text: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::BAD_REQUEST, "bad_data", text)
     }
@@ -81,12 +80,10 @@ impl ApiError {
         ApiError { may_retry: true, ..error }
     }
 
-    /// A defect.
     pub(crate) fn internal(text: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "internal", text)
     }
 
-    /// The deadline passed.
     pub fn timeout(text: impl Into<String>) -> ApiError {
         ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "timeout", text)
     }
@@ -169,7 +166,6 @@ impl From<QuerierError> for ApiError {
     }
 }
 
-/// An answer or an error as a response.
 pub(crate) fn respond(answer: Result<HttpResponse, ApiError>) -> HttpResponse {
     answer.unwrap_or_else(|error| error.response())
 }
@@ -221,7 +217,6 @@ pub(crate) fn json_body(body: Body) -> HttpResponse {
     success(body.head).body(body.bytes)
 }
 
-/// The head of a successful answer.
 pub(crate) fn success(head: Head) -> HttpResponseBuilder {
     let mut response = HttpResponse::Ok();
     response.content_type(ContentType::json());
@@ -235,12 +230,10 @@ pub(crate) fn success(head: Head) -> HttpResponseBuilder {
     response
 }
 
-/// A successful answer.
 pub fn found(data: &impl Serialize, warnings: BTreeSet<String>) -> Result<HttpResponse, ApiError> {
     written(data, warnings).map(json_body)
 }
 
-/// The body of a successful answer.
 pub(crate) fn written(data: &impl Serialize, warnings: BTreeSet<String>) -> Result<Body, ApiError> {
     let warnings: Vec<String> = warnings.into_iter().collect();
     let mut body = SUCCESS.to_vec();

@@ -5,7 +5,6 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Rings {
-    /// The node that responds.
     pub node: String,
     pub lease_valid: bool,
     /// Whether that node was drained and is removed.

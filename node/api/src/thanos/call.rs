@@ -35,7 +35,6 @@ const REPLICA_LABELS_MAX: usize = 64;
 const READ_TIME_MIN: Duration = Duration::from_secs(60);
 const BYTES_PER_SECOND_MIN: usize = 256 << 10;
 
-/// The messages of an answer.
 pub(super) type Messages<T> = BoxStream<'static, Result<T, Status>>;
 
 /// In the extensions of a response that warns that it may be incomplete.

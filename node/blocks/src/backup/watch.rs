@@ -8,7 +8,6 @@ use cluster::state::Run;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Duration, Instant};
 
-/// The longest period.
 pub(super) const PERIOD_MAX: Duration = Duration::from_secs(60);
 /// Writing a heartbeat takes a moment.
 const SLACK: Duration = Duration::from_secs(1);

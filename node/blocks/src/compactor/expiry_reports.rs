@@ -46,7 +46,6 @@ impl Compactor {
         Some(index.listing().shortenings(&rules, &self.retentions(), self.range_ms, jobs))
     }
 
-    /// The lines for the status.
     pub fn retention_warnings(&self, names_tenants: bool) -> Vec<String> {
         let all = self.last_round.lock().shortenings.clone();
         let shown = all.iter().take(WARNINGS_MAX);

@@ -113,7 +113,6 @@ impl Listings {
         Ok(())
     }
 
-    /// Reads the markers of all clusters.
     pub(crate) async fn markers(&self) -> Result<(Markers, Neighbour), StorageError> {
         let claim = self.cluster.state().settings.bucket_claim;
         let all = FoundMarker::all(self.index.bucket().store().as_ref()).await?;

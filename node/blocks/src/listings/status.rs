@@ -9,10 +9,8 @@ use super::lost::OTHER_BUCKET;
 use super::{FIRST_LIST, Listings};
 use crate::backup::{IS_A_COPY, Phase};
 
-/// The bucket as this node knows it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct BucketStatus {
-    /// Its name.
     pub bucket: String,
     /// Blocks that can be read.
     pub blocks: usize,
@@ -22,7 +20,6 @@ pub struct BucketStatus {
     pub damaged: Vec<(String, String)>,
     /// Unfinished uploads.
     pub partial: usize,
-    /// Blocks that are marked for deletion.
     pub marked: usize,
     /// Age of the last list; `None` before the first.
     pub listed_seconds_ago: Option<u64>,
@@ -146,7 +143,6 @@ impl Listings {
         lacks.then(|| self.why_stale().or_else(error))?
     }
 
-    /// Whether this node has a list.
     pub(crate) fn has_list(&self) -> bool {
         self.known.borrow().at.is_some()
     }
@@ -190,7 +186,6 @@ impl Listings {
         known.stranger.clone().or_else(|| waits.then(text))
     }
 
-    /// What this node knows of the bucket.
     pub fn status(&self) -> BucketStatus {
         let other_bucket = self.doubts_bucket().then(|| OTHER_BUCKET.to_owned());
         let known = self.known.borrow();

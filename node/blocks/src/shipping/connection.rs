@@ -11,7 +11,6 @@ use telemetry::metrics::Metrics;
 
 use crate::legacy::refuse_former_bucket;
 
-/// The bucket of the configuration.
 pub struct OpenBucket {
     pub(super) bucket: Bucket,
     /// Whether it is a directory that other nodes do not see.

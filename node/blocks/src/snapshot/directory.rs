@@ -26,7 +26,6 @@ const CHUNKS_DIRECTORY: &str = "chunks";
 /// Each round links only the blocks that are new since the last one.
 const LINK_ROUNDS_MAX: usize = 100;
 
-/// A finished snapshot.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Folder {
     pub name: String,
@@ -35,7 +34,6 @@ pub struct Folder {
     pub bytes: Option<u64>,
 }
 
-/// A block in the unfinished snapshot.
 pub(super) struct Linked {
     pub meta: Arc<BlockMeta>,
     pub sizes: BTreeMap<String, u64>,
@@ -147,7 +145,6 @@ impl Directory {
         Ok(Some(Linked { meta: meta.clone(), sizes }))
     }
 
-    /// The folder of a block in the unfinished snapshot.
     pub(super) fn path_of(&self, block: Ulid) -> PathBuf {
         self.unfinished().join(block.to_string())
     }

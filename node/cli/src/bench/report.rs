@@ -15,7 +15,6 @@ use super::worker::{Stop, Tally};
 /// Most lines about missing samples.
 const GAPS_SHOWN: usize = 10;
 
-/// Why the run ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Ended {
@@ -32,7 +31,6 @@ pub enum Ended {
 /// Latency of acked requests in milliseconds, from the first attempt to the ack.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct LatencyMs {
-    /// Median.
     pub p50: f64,
     /// 90th percentile.
     pub p90: f64,
@@ -40,14 +38,12 @@ pub struct LatencyMs {
     pub p99: f64,
     /// 99.9th percentile.
     pub p999: f64,
-    /// Greatest.
     pub max: f64,
 }
 
 /// CPU time and memory of a server process.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Server {
-    /// The process.
     pub pid: u32,
     /// CPU seconds during the run.
     pub cpu_seconds: f64,
@@ -57,12 +53,9 @@ pub struct Server {
     pub resident_bytes_max: u64,
 }
 
-/// The report of a run.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Report {
-    /// Length of the run.
     pub seconds: f64,
-    /// Why it ended.
     pub ended: Ended,
     /// Samples that were acked with 2xx.
     pub acked_samples: u64,
@@ -211,7 +204,6 @@ impl Report {
     }
 }
 
-/// The lines of the table.
 #[derive(Default)]
 struct Rows(String);
 

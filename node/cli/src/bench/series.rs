@@ -37,7 +37,6 @@ impl SeriesPlan {
         SeriesPlan { seed: options.seed, labels: options.labels, lifetime_ms }
     }
 
-    /// The label set of a series in its pod's generation.
     pub(super) fn labels(&self, series: u32, generation: u64) -> Result<Labels, LabelsError> {
         let target = series / SERIES_PER_TARGET;
         let place = series % SERIES_PER_TARGET;
@@ -75,7 +74,6 @@ impl SeriesPlan {
         ((age_ms.max(0) + offset) / lifetime) as u64
     }
 
-    /// Value of a series in a round.
     pub(super) fn value(&self, series: u32, round: u64) -> f64 {
         let own = self.hash(u64::from(series), 3);
         if own.is_multiple_of(GAUGE_EVERY) {

@@ -17,7 +17,6 @@ const VALUE_BEFORE_END: usize = 8 + 1 + TIMESTAMP_BYTES;
 
 /// One request of up to `--samples-per-request` series with one sample each.
 pub(super) struct Template {
-    /// The tenant of the series.
     pub(super) tenant: TenantName,
     plan: SeriesPlan,
     pub(super) first_series: u32,
@@ -37,7 +36,6 @@ struct Offsets {
 }
 
 impl Template {
-    /// All templates of all tenants.
     pub(super) fn all(
         options: &WriteOptions,
         plan: &SeriesPlan,
@@ -106,7 +104,6 @@ impl Template {
         Ok(())
     }
 
-    /// Samples of the request.
     pub(super) fn samples(&self) -> u64 {
         self.offsets.len() as u64
     }

@@ -7,11 +7,9 @@ use super::BenchError;
 /// CPU time and memory of a process until now.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Usage {
-    /// The process.
     pub(super) pid: u32,
     /// CPU time in seconds, user and system.
     pub(super) cpu_seconds: f64,
-    /// Resident memory in bytes (VmRSS).
     pub(super) resident_bytes: u64,
     /// The greatest resident memory so far (VmHWM).
     pub(super) resident_bytes_max: u64,

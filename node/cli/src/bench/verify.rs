@@ -39,7 +39,6 @@ pub struct Queries {
     pub first_incomplete: Option<String>,
 }
 
-/// What a server has of the samples.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Samples {
     /// Samples that are there.
@@ -125,7 +124,6 @@ pub(super) struct Reader<'a> {
     pub options: &'a WriteOptions,
     pub plan: &'a SeriesPlan,
     pub http: Http,
-    /// Time of the first round.
     pub first_ms: i64,
 }
 

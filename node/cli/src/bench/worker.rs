@@ -19,7 +19,6 @@ const END_AFTER_NOW_MS: i64 = 300_000;
 /// Failures in a row after which a worker ends: the receiver accepts nothing.
 const FAILURES_IN_ROW_MAX: u32 = 10;
 
-/// Limits for the attempts of one request.
 pub(super) fn retry_limits() -> RetryLimits {
     RetryLimits { attempts_max: 20, ..RetryLimits::default() }
 }
@@ -37,7 +36,6 @@ pub(super) struct Pace {
     is_over: watch::Receiver<bool>,
 }
 
-/// Why a worker ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stop {
     /// `--duration` is over.
@@ -51,7 +49,6 @@ pub(super) enum Stop {
     Failures,
 }
 
-/// The counts of a worker.
 #[derive(Debug, Default)]
 pub(super) struct Tally {
     /// Samples in requests that got a 2xx.
@@ -68,7 +65,6 @@ pub(super) struct Tally {
     pub(super) latency: Latencies,
     /// Age of the last round sent.
     pub(super) age_ms: i64,
-    /// Why it ended.
     pub(super) stop: Stop,
     /// Which requests were acked.
     pub(super) acked: Acked,
@@ -77,7 +73,6 @@ pub(super) struct Tally {
 /// The acked rounds of each request, by its tenant and first series.
 pub(super) type Acked = BTreeMap<(TenantName, u32), Vec<u64>>;
 
-/// One sender.
 pub(super) struct Worker {
     pub(super) number: usize,
     pub(super) templates: Vec<Template>,

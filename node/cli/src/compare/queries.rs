@@ -85,7 +85,6 @@ impl Variable {
 }
 
 impl Variables {
-    /// Adds a value to those of a variable.
     pub(super) fn add(&mut self, name: &str, value: &str) {
         self.named.entry(name.to_owned()).or_default().values.push(value.to_owned());
     }

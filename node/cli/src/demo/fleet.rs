@@ -12,17 +12,14 @@ use super::{DemoError, progress};
 /// Time between two checks whether nodes have ended.
 const POLL: Duration = Duration::from_millis(50);
 
-/// A node that was started.
 pub(super) struct Running {
     /// Its name, flags and addresses.
     pub(super) plan: NodePlan,
-    /// Its process.
     pub(super) pid: u32,
     child: Child,
     ended: bool,
 }
 
-/// A node that ended by itself.
 #[derive(Debug)]
 pub(super) struct Ended {
     /// Its name, flags and addresses.
@@ -33,7 +30,6 @@ pub(super) struct Ended {
     pub(super) status: String,
 }
 
-/// All nodes that were started.
 #[derive(Default)]
 pub(super) struct Fleet {
     nodes: Vec<Running>,
@@ -51,7 +47,6 @@ impl Fleet {
         Ok(())
     }
 
-    /// The nodes that still run.
     pub(super) fn live(&self) -> impl Iterator<Item = &Running> {
         self.nodes.iter().filter(|node| !node.ended)
     }

@@ -49,28 +49,20 @@ const FLAGS_WITHOUT_HISTORY: [&str; 5] = [
     "--config.file",
 ];
 
-/// One node to start.
 #[derive(Clone, Debug)]
 pub(super) struct NodePlan {
     /// `<ring>-<number>`.
     pub(super) name: String,
-    /// Its number in the ring.
     pub(super) number: usize,
     pub(super) listen: Addresses,
-    /// Arguments of `granary`.
     pub(super) args: Vec<String>,
-    /// File for its output.
     pub(super) log: PathBuf,
 }
 
-/// The three addresses of a node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Addresses {
-    /// Query and admin.
     pub(super) http: SocketAddr,
-    /// Peers.
     pub(super) grpc: SocketAddr,
-    /// Remote write.
     pub(super) write: SocketAddr,
 }
 
@@ -87,7 +79,6 @@ impl NodePlan {
         format!("http://{}", reachable(self.listen.http))
     }
 
-    /// URL for remote write.
     pub(super) fn write_url(&self) -> String {
         format!("http://{}/api/v1/receive", reachable(self.listen.write))
     }

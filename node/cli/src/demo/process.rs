@@ -16,7 +16,6 @@ const LOG_TAIL_LINES: usize = 15;
 /// Bytes of a log that are read for that.
 const LOG_TAIL_BYTES: u64 = 16 << 10;
 
-/// Starts `executable` as the node of the plan.
 pub(super) fn spawn(executable: &Path, plan: &NodePlan) -> Result<Child, DemoError> {
     let (stdout, stderr) = open_log(&plan.log)
         .map_err(|error| DemoError::io(format!("cannot write the log {:?}", plan.log), error))?;
@@ -29,7 +28,6 @@ pub(super) fn spawn(executable: &Path, plan: &NodePlan) -> Result<Child, DemoErr
     command.spawn().map_err(|error| DemoError::io(format!("cannot start {executable:?}"), error))
 }
 
-/// Opens the log for stdout and for stderr.
 fn open_log(path: &Path) -> std::io::Result<(File, File)> {
     if let Some(directory) = path.parent() {
         std::fs::create_dir_all(directory)?;
@@ -98,7 +96,6 @@ fn read_end(path: &Path) -> std::io::Result<String> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// The signals that end the demo.
 pub(super) struct Signals([Signal; 3]);
 
 impl Signals {
@@ -111,7 +108,6 @@ impl Signals {
         ]))
     }
 
-    /// Waits for the next signal.
     pub(super) async fn next(&mut self) {
         let [interrupt, terminate, hangup] = &mut self.0;
         tokio::select! {

@@ -16,7 +16,6 @@ use super::{DemoError, process, progress};
 const POLL: Duration = Duration::from_millis(200);
 /// Longest answer about the rings.
 const RING_BYTES_MAX: usize = 8 << 20;
-/// Nodes of each ring.
 const RING_NODES: usize = 3;
 
 /// The used part of `GET /api/v1/granary/ring`.

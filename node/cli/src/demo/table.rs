@@ -8,7 +8,6 @@ use super::plan::{HARD_TENANTS, SOFT_TENANT};
 
 /// The acceptance query.
 pub(super) const EXPRESSION: &str = "count (up) by (tenant_id)";
-/// The label that names the tenant.
 const TENANT_LABEL: &str = "tenant_id";
 
 /// The lines of an answer, in the order of their labels: `{tenant_id="a"} 1`.

@@ -53,7 +53,6 @@ const METADATA_ROUNDS: u64 = 12;
 /// The parts of the history: how far back each begins, and the time between its samples.
 const HISTORY_MS: [(i64, i64); 2] = [(25 * 3_600_000, 60_000), (2 * 3_600_000, 15_000)];
 
-/// A target with its series.
 #[derive(Debug)]
 pub(super) struct Target {
     /// `None` for the default tenant, whose writes have no header.
@@ -72,7 +71,6 @@ impl Target {
         Labels::from_pairs(pairs.filter(|(_, value)| !value.is_empty())).ok()
     }
 
-    /// The request for scrapes at these times.
     fn scrape(&self, times_ms: &[i64]) -> Option<RequestWriter> {
         let mut request = RequestWriter::default();
         self.add_floats(&mut request, times_ms)?;

@@ -90,7 +90,6 @@ async fn doubled(bucket: &Bucket, tenant: &TenantName) -> Result<Vec<Tombstone>,
     Ok(doubled)
 }
 
-/// The sieve of a plain import.
 pub(super) async fn plain(
     flags: &ImportFlags,
     bucket: &Bucket,

@@ -41,14 +41,12 @@ fn unwritten(path: &Path, why: impl Display) -> CliError {
     CliError::Failed(format!("--junit: {} cannot be written: {why}", path.display()))
 }
 
-/// A test file.
 pub(super) struct Suite {
     pub name: String,
     /// The tests that ran, or why none could.
     pub cases: Result<Vec<Case>, Vec<String>>,
 }
 
-/// A test.
 pub(super) struct Case {
     /// Its place in the file, from 1.
     pub number: usize,

@@ -87,7 +87,6 @@ fn seed(text: &str) -> Result<String, Reason> {
     }
 }
 
-/// Seeds, separated by commas.
 pub(crate) fn seeds(text: &str) -> Result<Vec<String>, Reason> {
     let addresses: Vec<String> =
         text.split(',').map(|part| seed(part.trim())).collect::<Result<_, _>>()?;

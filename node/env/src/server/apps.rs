@@ -30,7 +30,6 @@ pub const HEAD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Mounts routes and their data; called once for each worker.
 pub(crate) type Configure = Arc<dyn Fn(&mut web::ServiceConfig) + Send + Sync>;
 
-/// The routes of one HTTP port.
 #[derive(Clone)]
 pub struct HttpApp {
     guard: Arc<Guard>,
@@ -103,7 +102,6 @@ impl HttpApp {
         HttpApp { readiness: Some(readiness), ..self }
     }
 
-    /// Sets the number of workers.
     pub fn workers(self, workers: usize) -> HttpApp {
         HttpApp { workers: Some(workers), ..self }
     }
@@ -113,7 +111,6 @@ impl HttpApp {
         HttpApp { compress: true, ..self }
     }
 
-    /// The app as actix builds it.
     pub fn build(
         &self,
     ) -> App<
@@ -184,15 +181,12 @@ async fn close_if_due<B: MessageBody>(
 /// A listener that runs one app at a time. The next one may start once `stop` of the last was
 /// called.
 pub trait HttpListener: Send + Sync {
-    /// Its address, with the actual port.
     fn address(&self) -> SocketAddr;
     /// Whether new connections have to wait, for lack of file descriptors.
     fn is_full(&self) -> bool;
-    /// Starts an app.
     fn serve(&self, app: HttpApp) -> Result<Box<dyn HttpServing>, NodeError>;
 }
 
-/// A running app.
 pub trait HttpServing: Send + Sync {
     /// Stops the app. If `graceful`, it first answers the requests that have begun, however long
     /// that takes.

@@ -24,7 +24,6 @@ pub const DELETION_PATHS: [&str; 3] = [
     "/api/v1/admin/tsdb/clean_tombstones",
 ];
 
-/// What a request needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Need {
     /// Nothing: no login either.

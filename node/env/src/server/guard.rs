@@ -63,7 +63,6 @@ impl Shown<'_> {
     }
 }
 
-/// Checks callers.
 pub struct Guard {
     pub users: Arc<Users>,
     /// Where passwords are checked.

@@ -91,7 +91,6 @@ pub(super) async fn strip<B: MessageBody>(
     Ok(request.into_response(answer).map_into_right_body())
 }
 
-/// Gives a request another path.
 pub(super) fn reroute(request: &mut ServiceRequest, path: &str) -> Result<(), Error> {
     let uri = with_path(request.uri(), path)?;
     request.match_info_mut().get_mut().update(&uri);

@@ -205,7 +205,6 @@ impl HttpListener for TcpHttp {
     }
 }
 
-/// A running server of actix.
 struct Serving(actix_web::dev::ServerHandle);
 
 impl HttpServing for Serving {

@@ -70,7 +70,6 @@ impl Admission {
         }
     }
 
-    /// Limits the CPU of reads.
     pub fn with_cpu(self, cpu: CpuQuotas) -> Admission {
         Admission { cpu: Some(Arc::new(cpu)), ..self }
     }
@@ -139,12 +138,10 @@ impl Admission {
         slot
     }
 
-    /// Slots that are in use.
     pub fn slots_used(&self) -> u64 {
         self.slots.used()
     }
 
-    /// Shared bytes that are in use.
     pub fn shared_bytes_used(&self) -> u64 {
         self.shared.used()
     }

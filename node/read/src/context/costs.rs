@@ -57,7 +57,6 @@ impl Costs {
         other.evaluations.into_iter().for_each(|(node, time)| self.add_evaluation(node, time));
     }
 
-    /// Adds the costs to the statistics of a result.
     pub(crate) fn write(&self, view: &ReadView, result: &mut QueryResult) {
         let mut nodes = serde_json::Map::new();
         for node in self.reads.keys().flatten().chain(self.evaluations.keys()) {

@@ -31,7 +31,6 @@ pub struct CpuQuotas {
     tenants: Mutex<BTreeMap<TenantName, Arc<CpuQuota>>>,
 }
 
-/// The quota of one tenant.
 pub struct CpuQuota {
     /// Whose it is.
     pub tenant: TenantName,
@@ -69,7 +68,6 @@ impl CpuQuotas {
         CpuAccount { payer, time: time.clone(), metrics: self.metrics.clone() }
     }
 
-    /// Quotas that follow these limits.
     pub fn new(limits: Arc<Limits>, threads: Arc<dyn Threads>, metrics: Arc<Metrics>) -> CpuQuotas {
         CpuQuotas { limits, threads, metrics, tenants: Mutex::default() }
     }

@@ -20,14 +20,10 @@ use ulid::Ulid;
 
 use super::{Budget, ChangeToken, NodeChanges, QuerySlot, ReadError, Views};
 
-/// All sources of a node.
 #[derive(Clone)]
 pub struct Sources {
-    /// This node.
     pub local: Arc<dyn LocalReplica>,
-    /// Its peers.
     pub remote: Arc<dyn RemoteReplicas>,
-    /// The bucket, if this node reads it.
     pub bucket: Option<Arc<dyn BucketReader>>,
     /// The last read needed the bucket for samples before this time. The next read uses it as a
     /// guess, so that it can query the bucket without waiting for the nodes.
@@ -64,9 +60,7 @@ impl Sources {
 /// A range of times, milliseconds since the Unix epoch, both ends inclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimeRange {
-    /// First time.
     pub start_ms: i64,
-    /// Last time.
     pub end_ms: i64,
 }
 
@@ -153,7 +147,6 @@ impl BucketShare {
         BucketShare { from_ms: i64::MIN, until_ms, has_others: true }
     }
 
-    /// Whether a block belongs to this share.
     pub fn has(&self, block: &ListedBlock) -> bool {
         if block.was_on_nodes() {
             (self.from_ms..self.until_ms).contains(&block.min_time)
@@ -163,7 +156,6 @@ impl BucketShare {
     }
 }
 
-/// Metadata of one metric family of one tenant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FamilyMetadata {
     pub tenant: TenantName,
@@ -172,19 +164,16 @@ pub struct FamilyMetadata {
 }
 
 impl FamilyMetadata {
-    /// Its size in memory.
     pub fn bytes(&self) -> u64 {
         let MetadataEntry { family, help, unit, .. } = &self.entry;
         (size_of::<FamilyMetadata>() + family.len() + help.len() + unit.len()) as u64
     }
 }
 
-/// Selects metadata.
 #[derive(Clone, Debug)]
 pub struct MetadataSelection {
     /// Matchers on the tenant's name; all must match.
     pub tenants: Vec<Matcher>,
-    /// Only this metric family.
     pub family: Option<String>,
     /// Pagination cursor: only entries after this tenant and family.
     pub after: Option<(String, String)>,
@@ -214,7 +203,6 @@ pub struct MetadataPage {
     pub has_more: bool,
 }
 
-/// Series that a local replica found.
 #[derive(Clone, Debug, Default)]
 pub struct LocalSeries {
     /// Series in any order; one may occur more than once.
@@ -246,7 +234,6 @@ pub trait LocalReplica: Send + Sync {
     ) -> Result<BTreeSet<String>, StorageError>;
     /// A page of the selected metadata, within the selection's budget.
     fn metadata_page(&self, selection: &MetadataSelection) -> Result<MetadataPage, StorageError>;
-    /// A page of the series in the head, of the tenants that match.
     fn head_page(&self, tenants: &[Matcher], from: &HeadPosition)
     -> Result<HeadPage, StorageError>;
     /// This node's external labels. Its results show them on all series, even those of peers.
@@ -283,7 +270,6 @@ pub trait RemoteReplicas: Send + Sync {
         selection: &Selection,
         slot: &QuerySlot,
     ) -> Result<(BTreeSet<String>, Completeness), ReadError>;
-    /// A page of the selected metadata of a node.
     async fn metadata_page(
         &self,
         node: NodeId,
@@ -299,7 +285,6 @@ pub trait RemoteReplicas: Send + Sync {
     /// The latest sample time that a node (this one included) may have held before its last
     /// restart. The value is up to date once the node has responded.
     fn restarted_ms(&self, node: NodeId) -> i64;
-    /// An encoded [`HeadPage`] of a node.
     async fn head_page(
         &self,
         node: NodeId,
@@ -309,7 +294,6 @@ pub trait RemoteReplicas: Send + Sync {
     ) -> Result<(Bytes, Completeness), ReadError>;
 }
 
-/// The bucket's blocks.
 #[async_trait]
 pub trait BucketReader: Send + Sync {
     /// Increases whenever blocks are added or removed. Two reads can be combined only if they saw

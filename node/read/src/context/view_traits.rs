@@ -10,7 +10,6 @@ use storage::erase::TenantTombstones;
 
 use super::TimeRange;
 
-/// One hashring and its replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RingReplicas {
     pub name: String,
@@ -40,7 +39,6 @@ impl RingReplicas {
     }
 }
 
-/// The cluster as a read needs it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadView {
     pub own: NodeId,
@@ -50,7 +48,6 @@ pub struct ReadView {
     pub rings: Vec<RingReplicas>,
     /// The nodes that the leader believes to be alive.
     pub live: BTreeSet<NodeId>,
-    /// Names of the members, for warnings.
     pub names: BTreeMap<NodeId, String>,
 }
 
@@ -82,11 +79,9 @@ pub struct TenantView {
 
 /// Gives reads access to the current cluster state.
 pub trait Views: Send + Sync {
-    /// The current view.
     fn view(&self) -> ReadView {
         self.view_of(TimeRange::ALWAYS)
     }
-    /// The current view for a read of these times.
     fn view_of(&self, times: TimeRange) -> ReadView {
         self.view_for(times, &[]).view
     }
@@ -98,7 +93,6 @@ pub trait Views: Send + Sync {
     fn deleted_tenants(&self) -> Vec<String>;
     /// The deleted tenants whose old samples a node still has to clear; `None` is this node.
     fn tenants_to_clear(&self, node: Option<NodeId>) -> Vec<String>;
-    /// The tombstones of the tenants that the matchers select.
     fn tombstones(&self, tenants: &[Matcher], effect: Effect) -> TenantTombstones;
     /// The state with the cutoffs of retention rules.
     fn state(&self) -> Option<Arc<cluster::ClusterState>>;

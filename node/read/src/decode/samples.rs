@@ -156,7 +156,6 @@ pub fn decode(
     Ok(())
 }
 
-/// Which samples of a series to read.
 #[derive(Clone, Copy, Debug)]
 pub struct SampleSpec {
     pub times: TimeRange,

@@ -28,27 +28,19 @@ use crate::context::{
 use crate::select::Pipeline;
 use crate::sources::endpoints::Endpoints;
 
-/// Settings and sources of a [`Querier`].
 pub struct QueryParts {
-    /// The sources of the data.
     pub sources: Sources,
     /// Gives the time of a query that names none.
     pub clock: Arc<dyn WallClock>,
     /// The pool that evaluates queries.
     pub blocking: Blocking,
-    /// Label that shows the tenant.
     pub tenant_label: String,
-    /// Header that names the tenant.
     pub tenant_header: String,
-    /// Settings of queries.
     pub settings: QueryConfig,
     /// Slots and memory of queries.
     pub admission: Admission,
-    /// Limits of the tenants.
     pub limits: Arc<Limits>,
-    /// Counters.
     pub metrics: Arc<Metrics>,
-    /// Threads for one query.
     pub workers: query::Workers,
 }
 

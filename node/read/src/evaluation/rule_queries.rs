@@ -85,7 +85,6 @@ impl ParsedQueries {
 
 /// Instant queries of one time.
 pub struct RuleBatch<T> {
-    /// The name of their group.
     pub group: String,
     pub texts: Vec<String>,
     /// The series that each of the first queries watches.

@@ -44,16 +44,12 @@ pub enum QuerierError {
     /// The result may be wrong, and the reader does not accept a warning.
     #[error("{0}")]
     Inexact(String),
-    /// Somebody has canceled the query.
     #[error("{0}")]
     Canceled(String),
-    /// The evaluation failed.
     #[error(transparent)]
     Engine(#[from] QueryError),
-    /// The sources failed.
     #[error(transparent)]
     Read(#[from] ReadError),
-    /// A computation panicked.
     #[error("the query ended without an answer")]
     Panicked,
 }
@@ -94,7 +90,6 @@ pub struct RunningQuery<'a> {
     pub(crate) arrived: Instant,
     /// When the query got its slot.
     pub began: Instant,
-    /// Whether it was counted as refused.
     pub is_refused: AtomicBool,
     pub(crate) tracked: Option<Tracked>,
 }

@@ -24,13 +24,11 @@ const ENTRY_BYTES: usize = 192;
 /// Each matcher needs one bit of a `u64` in [`MatcherSieve`].
 const MATCHERS_MAX: usize = 64;
 
-/// A name with its count.
 pub type Count = (String, u64);
 
 /// The series in memory. Each list has the greatest counts first.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Cardinality {
-    /// Number of series.
     pub series: u64,
     /// Number of distinct label pairs.
     pub pairs: u64,
@@ -38,7 +36,6 @@ pub struct Cardinality {
     pub chunks: u64,
     /// First and last time of a sample.
     pub times: Option<TimeRange>,
-    /// Series of each metric.
     pub series_by_metric: Vec<Count>,
     /// Different values of each label name.
     pub values_by_name: Vec<Count>,
@@ -46,7 +43,6 @@ pub struct Cardinality {
     pub bytes_by_name: Vec<Count>,
     /// Series of each `name=value`.
     pub series_by_pair: Vec<Count>,
-    /// Series of each tenant.
     pub series_by_tenant: Vec<Count>,
 }
 
@@ -71,7 +67,6 @@ struct SeriesTally {
     /// The label and the value that matchers see in a series without that label.
     implied: Option<(String, TenantName)>,
     ids: KeyedMap<u128, ()>,
-    /// Series count by label pair.
     pairs: KeyedMap<Labels, u64>,
     tenants: BTreeMap<String, u64>,
     chunks: u64,

@@ -25,7 +25,6 @@ pub struct SeriesExemplars {
     pub exemplars: Vec<Exemplar>,
 }
 
-/// The matchers of each selector in a query.
 pub fn selectors_of(query: &str) -> Result<Selectors, ParseError> {
     let mut selectors = Vec::new();
     add_selectors(&parse(query)?, &mut selectors);

@@ -31,7 +31,6 @@ const COUNTER_SUFFIXES: [&str; 4] = ["_total", "_count", "_sum", "_bucket"];
 pub struct ExportRequest {
     /// A series counts if it matches any of them.
     pub selectors: Selectors,
-    /// The time of the samples.
     pub times: TimeRange,
     /// What stands for the samples of a window where data is downsampled.
     pub aggregate: Aggregate,
@@ -69,7 +68,6 @@ impl ExportRequest {
     }
 }
 
-/// The series of an answer.
 pub struct Export {
     merged: MergedSeries,
     names: Interner,
@@ -100,7 +98,6 @@ struct ExportEntry {
     is_marked: bool,
 }
 
-/// One series of an [`Export`].
 #[derive(Clone, Copy)]
 pub struct ExportedSeries<'e> {
     export: &'e Export,

@@ -67,7 +67,6 @@ impl RunningQuery<'_> {
         self.read(found).await
     }
 
-    /// The metadata of one metric family, or of all.
     pub async fn metadata(&self, family: Option<&str>) -> Result<Found<Families>, QuerierError> {
         self.read(families(&self.pipeline, family)).await
     }

@@ -52,7 +52,6 @@ impl Pipeline {
         Ok(merged)
     }
 
-    /// Reads from all shards.
     async fn read_whole(
         &self,
         mut selection: Selection,

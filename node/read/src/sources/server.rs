@@ -28,7 +28,6 @@ use messages::Responses;
 
 mod messages;
 
-/// The messages of the response to a select.
 pub type SelectStream = Pin<Box<dyn Stream<Item = Result<SelectResponse, Status>> + Send>>;
 
 /// Selected series with their chunks as stored, in messages of bounded size. The read keeps its

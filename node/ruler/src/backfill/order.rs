@@ -26,7 +26,6 @@ pub(super) struct Order {
     /// By pass, position of the group, and metric.
     pub jobs: BTreeMap<(usize, usize, String), Rules>,
     pub refusals: Vec<String>,
-    /// The metrics of the rules that are refused.
     pub refused: BTreeSet<String>,
     pub warnings: Vec<String>,
 }

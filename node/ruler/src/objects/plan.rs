@@ -35,7 +35,6 @@ impl Refusal {
     }
 }
 
-/// What changes in the groups of one object.
 #[derive(Debug)]
 pub(super) struct Change {
     tenant: String,

@@ -22,7 +22,6 @@ use super::changes;
 
 const ALERTMANAGERS: &str = "alertmanagers";
 
-/// A kind of file.
 struct Kind {
     /// The label `file` of metrics.
     name: &'static str,

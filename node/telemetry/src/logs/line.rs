@@ -13,7 +13,6 @@ use tracing_subscriber::registry::LookupSpan;
 
 use super::value::{json_text, logfmt_text};
 
-/// Formats events.
 pub(super) struct Line<T> {
     /// logfmt or JSON.
     pub format: LogFormat,
@@ -82,7 +81,6 @@ fn level_name(level: Level) -> &'static str {
     }
 }
 
-/// Formats the fields of spans.
 pub(super) struct Fields(pub LogFormat);
 
 impl<'writer> FormatFields<'writer> for Fields {

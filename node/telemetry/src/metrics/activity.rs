@@ -34,7 +34,6 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// The words for its kind and for the reason.
     pub(super) fn words(self) -> (&'static str, &'static str) {
         match self {
             Reason::Rejected(reason) => ("rejected", reason),
@@ -87,7 +86,6 @@ struct TenantActivity {
     refusals: BTreeMap<Reason, Refused>,
 }
 
-/// The recent activity of all tenants.
 pub(super) struct Activity {
     began: Instant,
     tenants: BTreeMap<TenantName, TenantActivity>,

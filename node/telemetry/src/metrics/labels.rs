@@ -2,19 +2,16 @@
 
 use prometheus_client::encoding::EncodeLabelSet;
 
-/// Labels of a counted HTTP request.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct RequestLabels {
     /// The kind of request: `receive`, `query`, ...
     pub handler: &'static str,
-    /// Status code of the response.
     pub code: u16,
 }
 
 /// Labels of a refused write request.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct CodeLabels {
-    /// Status code of the response.
     pub code: u16,
 }
 
@@ -32,14 +29,12 @@ pub struct KindLabels {
     pub kind: &'static str,
 }
 
-/// Labels of a counted attempt.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ResultLabels {
     /// `durable`, `unavailable`, `success`, `failure`.
     pub result: &'static str,
 }
 
-/// Labels of an issuer of tokens.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct IssuerLabels {
     /// Its name in the users file.
@@ -49,7 +44,6 @@ pub struct IssuerLabels {
 /// Another store that queries read.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct EndpointLabels {
-    /// Its address.
     pub endpoint: String,
 }
 
@@ -61,7 +55,6 @@ pub struct JobLabels {
     pub result: &'static str,
 }
 
-/// Labels of a request to the bucket.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct BucketRequestLabels {
     /// `get`, `head`, `put`, `list`, `delete`.
@@ -70,17 +63,13 @@ pub struct BucketRequestLabels {
     pub result: &'static str,
 }
 
-/// Labels of a hashring.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct RingLabels {
-    /// Its name.
     pub hashring: String,
 }
 
-/// Labels of the replicas of a hashring.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ReplicaLabels {
-    /// Name of the hashring.
     pub hashring: String,
     /// `joining`, `active`, `leaving`, `lost`.
     pub state: &'static str,
@@ -92,17 +81,14 @@ pub struct TenantLabels {
     pub tenant: String,
 }
 
-/// Labels of counted members.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct LiveLabels {
     /// Whether the leader hears them.
     pub live: bool,
 }
 
-/// Labels of another node.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct PeerLabels {
-    /// Its name.
     pub peer: String,
 }
 
@@ -113,7 +99,6 @@ pub struct FileLabels {
     pub file: String,
 }
 
-/// Labels of a port with TLS.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct ListenerLabels {
     /// `http` for both HTTP ports, `grpc`.
@@ -126,14 +111,12 @@ pub struct ActorLabels {
     pub actor: &'static str,
 }
 
-/// Labels of a worker of an actor.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct WorkerLabels {
     /// `cut`, `retention`, `listing`, ...
     pub worker: &'static str,
 }
 
-/// Labels of an evaluation of a rule group.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct EvaluationLabels {
     /// As in [`TenantLabels`].
@@ -144,6 +127,5 @@ pub struct EvaluationLabels {
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct AlertmanagerLabels {
-    /// Its URL.
     pub alertmanager: String,
 }

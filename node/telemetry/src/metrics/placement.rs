@@ -5,7 +5,6 @@ use proto::TenantName;
 
 use super::Metrics;
 
-/// Labels of a tenant on this node.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct RoleLabels {
     /// As in [`super::TenantLabels`].

@@ -16,7 +16,6 @@ pub struct BuildLabels {
     pub version: &'static str,
 }
 
-/// Labels of a share of the memory.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct BudgetLabels {
     /// `head`, `queries`, `writes`, `peer_writes`.

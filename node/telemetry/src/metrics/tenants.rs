@@ -31,7 +31,6 @@ pub struct RefusalLabels {
     pub reason: &'static str,
 }
 
-/// Labels of the size of a tenant's blocks.
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct StoredLabels {
     /// As in [`TenantLabels`].
@@ -44,7 +43,6 @@ pub struct StoredLabels {
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub struct LimitedMetricLabels {
     pub tenant: String,
-    /// Its name.
     pub metric: String,
     /// The label that causes its growth.
     pub label: String,

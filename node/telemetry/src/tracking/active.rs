@@ -285,7 +285,6 @@ pub struct Ending<'e> {
 }
 
 impl ActiveQuery {
-    /// Writes one line to the log.
     pub fn log(&self, message: &str, ending: Option<Ending<'_>>) {
         let ending = ending.as_ref();
         let [user, client, dashboard, panel] =

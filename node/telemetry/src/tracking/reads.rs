@@ -92,7 +92,6 @@ pub struct TenantReads {
     tenants: BTreeMap<String, ReadsReport>,
 }
 
-/// The reads of this node's queries and rules.
 #[derive(Default)]
 pub struct MetricReads {
     state: Mutex<ReadsState>,

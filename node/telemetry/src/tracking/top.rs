@@ -38,7 +38,6 @@ pub(super) struct Cost {
     pub memory_bytes: u64,
 }
 
-/// All runs of one query.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TopQuery {

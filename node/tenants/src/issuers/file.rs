@@ -86,7 +86,6 @@ impl Reader<'_> {
     }
 }
 
-/// The issuers of a file in `folder`.
 pub(crate) fn issuers_of(entries: Vec<IssuerEntry>, folder: &Path) -> Result<Issuers, String> {
     if entries.len() > ISSUERS_MAX {
         return Err(format!(

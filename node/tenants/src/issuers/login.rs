@@ -101,9 +101,7 @@ impl Sealed for Handover {
     const KIND: &'static str = "handover";
 }
 
-/// A login that has begun.
 pub struct Begun {
-    /// The provider's page.
     pub url: Url,
     /// The provider sends it back.
     pub state: String,

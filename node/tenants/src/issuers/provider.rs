@@ -53,7 +53,6 @@ pub(super) struct Endpoints {
 }
 
 pub(super) struct Fetched {
-    /// The text of the key set.
     pub keys: String,
     pub endpoints: Option<Endpoints>,
 }

@@ -40,7 +40,6 @@ impl Key {
     }
 }
 
-/// The keys that verify signatures.
 #[derive(Debug, Default)]
 pub(super) struct KeySet(Vec<Key>);
 

@@ -38,9 +38,7 @@ pub struct TlsFiles {
     pub client_ca_file: Option<PathBuf>,
     /// Whether clients show certificates that are verified.
     pub client_auth_type: ClientAuth,
-    /// The lowest version of TLS that is spoken.
     pub min_version: Option<TlsVersion>,
-    /// The highest one.
     pub max_version: Option<TlsVersion>,
     pub inline: InlinePem,
     /// Clients must show a certificate, but any will do. It names no user and no tenant.
@@ -64,7 +62,6 @@ impl std::fmt::Debug for InlinePem {
     }
 }
 
-/// The section as it is written.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct TlsSection {

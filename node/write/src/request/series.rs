@@ -100,7 +100,6 @@ impl<'a> SeriesWriter<'a> {
         self.skipped
     }
 
-    /// Adds a float.
     #[inline(always)]
     pub fn sample(&mut self, times: Times, value: f64) {
         if !self.accepted.has(times.time_ms) {

@@ -60,7 +60,6 @@ impl LabelSpans {
         self.copies.charge(length, body_bytes)
     }
 
-    /// The label entries of a series.
     pub fn entries(&self, series: usize) -> Bytes {
         let Span { source, length, start } = self.spans[series];
         let range = start..start + length as usize;

@@ -37,7 +37,6 @@ const SCRIPTS_OF_FOUR_LETTERS: [&str; 9] =
 static CASED: LazyLock<ClassUnicode> =
     LazyLock::new(|| property("Changes_When_Casemapped").expect("the tables have the property"));
 
-/// Reads the classes of one pattern.
 pub(super) struct Classes {
     /// Classes that needed the tables of Unicode.
     large: usize,

@@ -8,7 +8,6 @@ use crate::remote_write::read_exemplar_with;
 use crate::varint::take_uvarint;
 use crate::wire::{Field, take_field};
 
-/// Most symbols in a request.
 pub const SYMBOLS_MAX: usize = 1 << 22;
 /// Bytes of memory for each symbol of a [`Symbols`].
 pub const SYMBOL_BYTES: usize = size_of::<Symbol>();
@@ -31,12 +30,10 @@ pub enum ReferenceError {
     /// Over [`LABELS_BYTES_MAX`].
     #[error("the labels have over {LABELS_BYTES_MAX} bytes (max_labels_size_bytes)")]
     TooLong,
-    /// The list is malformed.
     #[error("the references are not validly encoded")]
     Encoding,
 }
 
-/// The table of symbols.
 #[derive(Debug)]
 pub struct Symbols {
     body: Bytes,
@@ -223,13 +220,11 @@ impl Symbols {
         Symbols { body: body.clone(), all }
     }
 
-    /// The body that the table is from.
     #[inline]
     pub fn body(&self) -> &Bytes {
         &self.body
     }
 
-    /// The symbol with this number.
     #[inline(always)]
     pub fn get(&self, number: u64) -> Result<&[u8], ReferenceError> {
         let found = usize::try_from(number).ok().and_then(|at| self.all.get(at));

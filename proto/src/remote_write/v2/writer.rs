@@ -8,19 +8,15 @@ use crate::varint::put_uvarint;
 use crate::wire::{put_bytes_field, put_double_field, put_varint_field};
 use crate::{Exemplar, Labels, MetadataEntry, Times};
 
-/// What is sent of one series.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Series<'a> {
-    /// Its floats.
     pub samples: &'a [(Times, f64)],
-    /// Its native histograms.
     pub histograms: &'a [(Times, FlatHistogram)],
     pub exemplars: &'a [Exemplar],
     /// Its type, help and unit. The name of the family is not sent.
     pub metadata: Option<&'a MetadataEntry>,
 }
 
-/// A request that is being written.
 #[derive(Clone, Debug)]
 pub struct RequestWriter {
     numbers: BTreeMap<String, u64>,
@@ -39,7 +35,6 @@ impl Default for RequestWriter {
 }
 
 impl RequestWriter {
-    /// Appends a series.
     pub fn series(&mut self, labels: &Labels, series: Series<'_>) {
         let mut out = self.references(labels);
         for (times, value) in series.samples {

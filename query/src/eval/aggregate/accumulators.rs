@@ -124,7 +124,6 @@ impl Accumulators {
         }
     }
 
-    /// Adds a further row to a group.
     pub(super) fn add(&mut self, group: usize, row: &[f64]) {
         let group = &mut self.groups[group];
         if let Group::One(first) = group {

@@ -52,7 +52,6 @@ impl PartialEq for Best {
 
 impl Eq for Best {}
 
-/// The best values of one group.
 struct Group {
     /// One heap for each step.
     steps: Vec<BinaryHeap<Best>>,

@@ -13,7 +13,6 @@ use crate::histogram_column::HistogramColumn;
 use crate::plan::Grid;
 use crate::syntax::{Expr, quote};
 
-/// The series of one histogram.
 #[derive(Default)]
 pub(super) struct Histogram {
     /// Ascending by upper bound.
@@ -24,11 +23,9 @@ pub(super) struct Histogram {
 
 struct BucketIndex {
     upper: f64,
-    /// Index of the series.
     series: usize,
 }
 
-/// All histograms of an expression.
 pub(super) struct Histograms {
     pub matrix: Matrix,
     /// The labels of each histogram: the metric's name is there, `le` is not.
@@ -36,7 +33,6 @@ pub(super) struct Histograms {
     pub histograms: Vec<Histogram>,
 }
 
-/// The values of one histogram.
 pub(super) struct HistogramSeries<'m> {
     classic: Vec<BucketSeries<'m>>,
     native: Option<Series<'m>>,
@@ -71,7 +67,6 @@ impl Histograms {
 }
 
 impl<'m> HistogramSeries<'m> {
-    /// Sets `buckets` to the classic buckets at a step.
     #[inline]
     pub(super) fn buckets_at(&self, step: usize, buckets: &mut Vec<Bucket>) {
         buckets.clear();
@@ -82,7 +77,6 @@ impl<'m> HistogramSeries<'m> {
         }));
     }
 
-    /// The native histogram at a step.
     #[inline]
     pub(super) fn native_at(&self, step: usize) -> Option<&'m FloatHistogram> {
         let Series { values, histograms } = self.native?;

@@ -8,7 +8,6 @@ use crate::eval::windows::{Reach, Windows};
 use crate::functions::Window;
 use crate::queryable::Columns;
 
-/// A sample.
 #[derive(Clone, Copy)]
 pub(in crate::eval) struct Point<V> {
     pub time_ms: i64,

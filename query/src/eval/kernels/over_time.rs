@@ -95,7 +95,6 @@ pub(super) fn absolute_deviations(
     });
 }
 
-/// The quantile of each window.
 pub(super) fn quantiles(call: &Call, columns: &Columns, values: &mut Vec<f64>, out: &mut [f64]) {
     let mut previous = 0..0;
     call.windows.sweep(&columns.timestamps, |step, range| {

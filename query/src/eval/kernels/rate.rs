@@ -23,7 +23,6 @@ pub(super) fn extrapolated(call: &Call, columns: &Columns, scratch: &mut Scratch
     layout.extrapolate(call, columns, |first, last| resets.increase(values, first, last), out);
 }
 
-/// The resets of a counter.
 #[derive(Default)]
 pub(super) struct Resets {
     /// The last sample before each.
@@ -204,13 +203,9 @@ fn factor(call: &Call, extent: &Extent) -> f64 {
 
 /// What decides how far a window is extrapolated.
 pub(in crate::eval) struct Extent {
-    /// Start of the window.
     pub start_ms: i64,
-    /// End of the window.
     pub end_ms: i64,
-    /// Time of the first sample.
     pub first_ms: i64,
-    /// Time of the last sample.
     pub last_ms: i64,
     pub samples: usize,
     /// Whether the series goes on beyond the start of the window, and beyond its end.

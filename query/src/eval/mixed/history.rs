@@ -48,7 +48,6 @@ impl History {
         self.histograms_before.is_empty() && self.resets.is_empty()
     }
 
-    /// The kinds of the samples in a range.
     pub(super) fn kinds(&self, range: &Range<usize>) -> Kinds {
         if self.histograms_before.is_empty() {
             return Kinds::Floats;

@@ -194,7 +194,6 @@ impl LocalBlocks {
         Ok(ulids)
     }
 
-    /// The ULIDs of the directory's entries that have this suffix.
     fn named_with(&self, suffix: &str) -> Result<Vec<Ulid>, StorageError> {
         let failed = StorageError::failed("list the blocks in", self.dir.display());
         let entries = self.files.list(&self.dir).map_err(failed)?;

@@ -26,7 +26,6 @@ const NONE: u32 = u32::MAX;
 /// The temporary file of a [`SymbolBuilder`].
 pub(super) const SYMBOLS_FILE: &str = "symbols.tmp";
 
-/// The series of the new index.
 pub(super) struct IndexBuilder {
     files: Arc<dyn Files>,
     symbols: SymbolBuilder,
@@ -56,7 +55,6 @@ struct Pairs {
     series: Vec<u32>,
 }
 
-/// Offsets of the sections.
 #[derive(Default)]
 struct Contents {
     symbols: u64,
@@ -104,7 +102,6 @@ impl Pairs {
 }
 
 impl IndexBuilder {
-    /// An index in the directory `dir`.
     pub(super) fn new(files: Arc<dyn Files>, dir: &Path) -> IndexBuilder {
         IndexBuilder {
             symbols: SymbolBuilder::new(files.clone(), &dir.join(SYMBOLS_FILE)),
@@ -115,12 +112,10 @@ impl IndexBuilder {
         }
     }
 
-    /// Series so far.
     pub(super) fn series(&self) -> u64 {
         self.series.series
     }
 
-    /// Chunks so far.
     pub(super) fn chunks(&self) -> u64 {
         self.series.chunks
     }
@@ -349,7 +344,6 @@ impl IndexWriter {
         self.sink.end_section(section, "label offset table")
     }
 
-    /// Writes the offsets of the postings lists.
     fn write_postings_table(&mut self, lists: &[u64]) -> Result<u64, StorageError> {
         let mut names = Window::default();
         let mut values = Window::default();

@@ -21,7 +21,6 @@ use crate::chunk::{
 };
 use crate::series::{Chunk, ENCODING_XOR};
 
-/// Collects the symbols of the new block.
 pub(crate) struct MergedSymbols {
     files: Arc<dyn Files>,
     dir: PathBuf,

@@ -79,7 +79,6 @@ impl Segments {
         Ok(())
     }
 
-    /// The segments that are complete.
     pub(super) fn closed(&self) -> &[BlockFile] {
         &self.done
     }

@@ -142,7 +142,6 @@ impl Sink {
         Ok(self.flushed)
     }
 
-    /// Removes the file.
     pub(super) fn remove(self) -> Result<(), StorageError> {
         if self.file.is_none() {
             return Ok(());
@@ -190,12 +189,10 @@ impl Window {
 }
 
 impl Records {
-    /// The records between two positions.
     pub(super) fn between(start: u64, end: u64) -> Records {
         Records { at: start, end, window: Window::default() }
     }
 
-    /// The next record.
     pub(super) fn next(&mut self, sink: &Sink) -> Result<Option<&[u8]>, StorageError> {
         if self.at >= self.end {
             return Ok(None);

@@ -62,7 +62,6 @@ impl SymbolBuilder {
         }
     }
 
-    /// The number of a text.
     pub(super) fn number_of(&mut self, text: &[u8]) -> Result<u32, StorageError> {
         let SeriesId(hash) = SeriesId::of(text, self.seed);
         let place = spread(hash as u64);
@@ -101,7 +100,6 @@ impl SymbolBuilder {
         Ok(())
     }
 
-    /// Writes the section of symbols.
     pub(super) fn write(mut self, sink: &mut Sink) -> Result<Symbols, StorageError> {
         self.end_run()?;
         let SymbolBuilder { hashes, spool, mut runs, .. } = self;

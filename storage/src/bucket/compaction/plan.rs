@@ -84,7 +84,6 @@ fn abandoned(listing: &Listing, rules: &Rules) -> Vec<Job> {
     .collect()
 }
 
-/// Plans the jobs of one family.
 struct Planner<'p, 'a> {
     family: &'p Family<'a>,
     rules: &'p Rules,

@@ -24,7 +24,6 @@ pub struct Retention {
     pub hour_ms: i64,
 }
 
-/// The retention of all tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Retentions {
     /// Of those that have none of their own.
@@ -34,7 +33,6 @@ pub struct Retentions {
 }
 
 impl Retentions {
-    /// The retention of a tenant.
     pub fn of(&self, tenant: &TenantName) -> Retention {
         self.tenants.get(tenant).copied().unwrap_or(self.default)
     }

@@ -22,7 +22,6 @@ use crate::bucket::{delete_block, is_marked};
 use crate::merge::{Erasing, MergeError, MergeJob, Workplace, merge_into_segments};
 use crate::objstore::Bucket;
 
-/// What a job needs.
 pub struct JobContext {
     pub bucket: Bucket,
     /// Disk and memory for a merge.
@@ -33,12 +32,10 @@ pub struct JobContext {
     pub ulid: Ulid,
 }
 
-/// Why a job failed.
 #[derive(Debug)]
 pub struct JobError {
     /// The block whose content is the cause, if any.
     pub block: Option<Ulid>,
-    /// The cause.
     pub error: StorageError,
 }
 

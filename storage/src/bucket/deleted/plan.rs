@@ -21,13 +21,10 @@ use crate::survey::Amount;
 /// What the plan depends on beside the list.
 #[derive(Clone, Debug, Default)]
 pub struct RemovalRules {
-    /// How blocks are read.
     pub options: ReadOptions,
-    /// The deletions.
     pub deleted: DeletedTenants,
     /// Whether blocks of others were handed over.
     pub owns_foreign: bool,
-    /// The delete delay.
     pub delay_ms: i64,
     /// No delay began before this time.
     pub delays_from_ms: i64,
@@ -38,7 +35,6 @@ pub struct RemovalRules {
 /// The next step for a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Removal {
-    /// The block.
     pub ulid: Ulid,
     pub tenant: TenantName,
     /// The step, which also gives the reason.
@@ -64,14 +60,12 @@ pub struct Trash {
     pub tenant: String,
     /// Why they are hidden.
     pub reason: TrashReason,
-    /// The blocks.
     #[serde(flatten)]
     pub amount: Amount,
     /// When the first of them is deleted, milliseconds since 1970.
     pub due_ms: i64,
 }
 
-/// Why blocks are in the trash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrashReason {
@@ -103,7 +97,6 @@ impl DeletedTenants {
 }
 
 impl Listing {
-    /// The steps that are due.
     pub fn plan_removals(&self, rules: &RemovalRules) -> Vec<Removal> {
         let steps = self.blocks.values().filter_map(|block| {
             let (tenant, step) = self.next_step(block, rules)?;
@@ -171,7 +164,6 @@ impl Removal {
         Removal { ulid, tenant, step: RemovalStep::EraseAsOrdered }
     }
 
-    /// Takes the step.
     pub async fn run(self, store: &dyn ObjectStore, now_ms: i64) -> Result<(), StorageError> {
         let Removal { ulid, tenant, step } = self;
         match step {

@@ -91,7 +91,6 @@ pub(super) async fn read_all(
 /// A block whose meta or mark must be read.
 pub(super) struct Unread {
     pub ulid: Ulid,
-    /// Its files.
     pub sizes: BTreeMap<String, u64>,
     /// What the last list has of it.
     pub known: Option<Arc<ListedBlock>>,

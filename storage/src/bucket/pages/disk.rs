@@ -23,7 +23,6 @@ const FREE_SHARE: u64 = 10;
 const WAITING_BYTES_MAX: usize = 16 << 20;
 const CHECKSUM_BYTES: usize = 4;
 
-/// The pages of the bucket that a node has on its disk.
 pub struct DiskPages {
     cache: CacheDir,
     bytes_max: u64,
@@ -116,7 +115,6 @@ impl DiskPages {
         }
     }
 
-    /// Forgets the pages of a block.
     pub(super) fn forget(&self, ulid: Ulid) {
         let mut state = self.state.lock();
         let keys: Vec<PageKey> = state.used.range(pages_of(ulid)).map(|(key, _)| *key).collect();

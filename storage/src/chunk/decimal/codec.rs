@@ -14,7 +14,6 @@ const PROBES: usize = 16;
 /// Limits for the corrections, which the encoder tries in turn.
 /// A sum of decimals is off in its last bits.
 const TOLERANCES: [u64; 3] = [0, 1 << 8, 1 << 22];
-/// A column of zeros.
 const ZEROS: [u8; 5] = [0, 2, 0, 0, 0];
 
 /// Encodes 1 to [`column::NUMBERS_MAX`] samples.

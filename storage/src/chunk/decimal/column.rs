@@ -5,7 +5,6 @@
 
 use proto::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 
-/// Most numbers of a column.
 pub(super) const NUMBERS_MAX: usize = 2_048;
 const EXCEPTIONS_MAX: usize = NUMBERS_MAX / 4;
 /// The lists of exceptions may have exceptions too, but these may not.

@@ -165,7 +165,6 @@ pub(crate) struct HistogramEncoder {
 const TOTALS: usize = 2;
 
 impl HistogramEncoder {
-    /// A chunk with this first histogram.
     pub(crate) fn of(time_ms: i64, histogram: &FlatHistogram) -> HistogramEncoder {
         let mut encoder = HistogramEncoder::new(Layout::of(histogram));
         encoder.push(time_ms, histogram);
@@ -320,7 +319,6 @@ impl HistogramEncoder {
         self.samples
     }
 
-    /// The chunk so far.
     pub(crate) fn view(&self) -> ChunkView<'_> {
         let encoding =
             if self.layout.is_whole { ENCODING_HISTOGRAM } else { ENCODING_FLOAT_HISTOGRAM };

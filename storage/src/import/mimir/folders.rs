@@ -26,10 +26,8 @@ const INDEX_BYTES_MAX: u64 = 256 << 20;
 /// The files of a block, by their paths in it.
 pub(super) type Objects = BTreeMap<String, ObjectMeta>;
 
-/// The folder of a tenant.
 #[derive(Clone, Debug)]
 pub struct Folder {
-    /// The tenant.
     pub name: String,
     /// Whether the tenant is marked for deletion.
     pub is_deleted: bool,
@@ -203,7 +201,6 @@ impl Indexed {
     }
 }
 
-/// Reads a small object.
 pub(super) async fn read(
     store: &dyn ObjectStore,
     object: &ObjectMeta,

@@ -31,7 +31,6 @@ impl Variables {
         )
     }
 
-    /// The files with settings and with credentials.
     pub(super) fn profile_files(&self) -> [Option<String>; 2] {
         [
             self.file("AWS_CONFIG_FILE", "config"),
@@ -46,7 +45,6 @@ impl Variables {
     }
 }
 
-/// The settings of one profile in `~/.aws`.
 #[derive(Default)]
 pub(super) struct Profile(BTreeMap<String, String>);
 
@@ -200,7 +198,6 @@ pub(super) fn sts_of_china(region: &str) -> Option<String> {
     region.starts_with("cn-").then(|| format!("https://sts.{region}.amazonaws.com.cn"))
 }
 
-/// The first pair of keys.
 fn keys_of(
     s3: &S3Config,
     variables: &Variables,

@@ -4,7 +4,6 @@ use std::borrow::Cow;
 
 use proto::labels::METRIC_NAME;
 
-/// A name and a value.
 pub(super) type Label<'l> = (Cow<'l, str>, Cow<'l, str>);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

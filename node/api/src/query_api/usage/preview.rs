@@ -264,7 +264,6 @@ fn condition(matchers: &[Matcher]) -> String {
     format!("source_labels: [{}], regex: {}", names.join(", "), quoted(&patterns.join(";")))
 }
 
-/// A YAML string.
 fn quoted(text: &str) -> String {
     match text.contains(char::is_control) {
         true => serde_json::Value::from(text).to_string(),

@@ -27,9 +27,7 @@ pub(super) struct Api {
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Shape {
     pub series: u64,
-    /// Points of all series.
     pub points: u64,
-    /// Sum of all finite values.
     pub sum: f64,
 }
 
@@ -102,7 +100,6 @@ impl Api {
         Ok(response)
     }
 
-    /// The shape of the answer to a query.
     pub(super) async fn shape(&self, query: &Query) -> Result<Shape, ClientError> {
         let body = self.ask(query).await?.bytes().await.map_err(|error| lost(&error))?;
         let answer: Envelope = serde_json::from_slice(&body)
@@ -153,7 +150,6 @@ impl Api {
         })
     }
 
-    /// The value of an expression with one result.
     async fn number(&self, text: String, end_ms: i64) -> Result<u64, ClientError> {
         let name = "held".to_owned();
         let query = Query { name, text: text.into(), start_ms: None, end_ms, step_ms: 1000 };

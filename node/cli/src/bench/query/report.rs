@@ -11,12 +11,9 @@ use super::set::Query;
 use crate::bench::Output;
 use crate::bench::usage::Snapshot;
 
-/// One query at one server.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Measured {
-    /// Short name.
     pub name: String,
-    /// The expression.
     pub query: String,
     /// Median of the times from the request to the last byte of the answer.
     pub median_ms: f64,
@@ -26,12 +23,9 @@ pub(super) struct Measured {
     pub cpu_ms: f64,
     /// Greatest growth of the server's resident memory.
     pub memory_bytes: u64,
-    /// Series of the answer.
     pub series: u64,
     pub points: u64,
-    /// Sum of its finite values.
     pub sum: f64,
-    /// Why the query failed.
     pub failure: Option<String>,
 }
 
@@ -41,9 +35,7 @@ pub(super) struct Report {
     pub server: String,
     /// End of data and queries, Unix seconds: `--end` of further runs over the same data.
     pub end_seconds: i64,
-    /// Series that the server holds.
     pub series: u64,
-    /// Samples that it holds.
     pub samples: u64,
     /// Times that each query was measured.
     pub repeats: u32,
@@ -93,7 +85,6 @@ impl Measured {
         }
     }
 
-    /// One line of the table for people.
     pub(super) fn line(&self) -> String {
         let name = &self.name;
         if let Some(failure) = &self.failure {

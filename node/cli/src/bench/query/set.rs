@@ -10,12 +10,9 @@ const STEP_MS: i64 = 30_000;
 /// differ on whether a window contains a sample at its very start.
 const PHASE_MS: i64 = 7_000;
 
-/// A query and its times.
 #[derive(Clone, Debug)]
 pub(super) struct Query {
-    /// Short name.
     pub name: String,
-    /// The expression.
     pub text: Cow<'static, str>,
     /// First time; `None` for an instant query.
     pub start_ms: Option<i64>,

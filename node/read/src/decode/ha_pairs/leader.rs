@@ -53,7 +53,6 @@ const PATIENCE_MS: i64 = 60_000;
 /// A piece of a query that has this many series of a scrape can speak for all of them.
 pub(crate) const REPRESENTATIVE_SERIES: usize = 128;
 
-/// One step of an instant selector.
 #[derive(Clone, Copy)]
 pub(super) struct Step {
     /// Where its lookback begins.

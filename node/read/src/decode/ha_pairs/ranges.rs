@@ -171,7 +171,6 @@ impl Choice {
 /// What all steps need to know of one copy.
 struct Survey<'c> {
     copy: &'c ServerCopy,
-    /// The times of its values.
     values_ms: Cow<'c, [i64]>,
     /// The indexes in `values_ms` of the values that may follow a gap.
     late: Vec<usize>,

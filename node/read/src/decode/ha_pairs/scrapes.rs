@@ -81,7 +81,6 @@ fn bit_of(server: Server) -> u16 {
     1 << (server.order % u16::BITS)
 }
 
-/// The scrapes of all servers of a group.
 #[derive(Default)]
 pub struct GroupScrapes {
     /// In the order of the servers.

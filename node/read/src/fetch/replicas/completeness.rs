@@ -14,7 +14,6 @@ use proto::NodeId;
 
 use crate::context::{Notice, ReadView, RingReplicas, TimeRange};
 
-/// The outcome of reading a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplicaRead {
     /// The replica returned all that it acknowledged since this time, in milliseconds. Older
@@ -26,7 +25,6 @@ pub enum ReplicaRead {
     Damaged(String),
 }
 
-/// The outcome of reading the bucket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BucketRead {
     /// The bucket responded, or there is no bucket.

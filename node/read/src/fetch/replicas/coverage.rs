@@ -18,7 +18,6 @@ pub(crate) struct ReadCoverage<'v> {
     pub reads_bucket: bool,
 }
 
-/// The state of a read's calls to its replicas.
 #[derive(Default)]
 pub(crate) struct CallRound {
     pub skipped: BTreeSet<NodeId>,

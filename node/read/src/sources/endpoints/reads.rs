@@ -38,7 +38,6 @@ const MESSAGE_BYTES: usize = 64;
 const NOT_DELETED: &str =
     "may have such series too. They are not deleted, and queries still show them";
 
-/// The stores of one query.
 pub struct Reachable {
     stores: Vec<Arc<Store>>,
     reach: EndpointReach,

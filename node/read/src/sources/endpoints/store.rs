@@ -75,7 +75,6 @@ pub(super) struct Status {
     pub health: StoreHealth,
 }
 
-/// A server with the StoreAPI.
 pub struct Store {
     pub(super) entry: Arc<EndpointEntry>,
     pub address: String,

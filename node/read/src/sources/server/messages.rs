@@ -9,7 +9,6 @@ use storage::packed::PackedGroup;
 
 use crate::sources::wire::{put_chunk, put_series};
 
-/// Most series in one message.
 pub(crate) const MESSAGE_SERIES_MAX: usize = 1024;
 /// A message ends once it has this many bytes. A single chunk may exceed it. Writes share the
 /// connection, so messages are short.
@@ -59,7 +58,6 @@ pub(crate) struct SelectMessages {
     has_ended: bool,
 }
 
-/// The encoded series of one message.
 #[derive(Default)]
 pub(crate) struct SeriesList {
     pub series: Vec<Bytes>,
@@ -67,12 +65,10 @@ pub(crate) struct SeriesList {
 }
 
 impl SelectMessages {
-    /// Messages with these series.
     pub fn of_packed(parts: Vec<PackedSeries>) -> SelectMessages {
         SelectMessages { parts: parts.into(), group: 0, series: 0, chunk: 0, has_ended: false }
     }
 
-    /// Makes the next message.
     pub fn next_series_list(&mut self) -> SeriesList {
         let groups = self.parts.iter().flat_map(PackedSeries::groups);
         let bytes = groups.take(GROUPS_COUNTED).map(PackedGroup::bytes).sum::<usize>();
