@@ -26,9 +26,6 @@ impl Seed<'_> {
 
     /// Checks that these seeds may found a cluster. Founders are more than half of the seeds, so
     /// the number of seeds must not change.
-    ///
-    /// # Errors
-    /// Why they may not.
     pub fn check_founding(seeds: &[String]) -> Result<(), String> {
         match seeds.iter().find(|seed| !matches!(Seed::of(seed), Seed::Plain(_))) {
             None => Ok(()),

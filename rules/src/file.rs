@@ -115,9 +115,6 @@ pub fn read_file(text: &str, unknown: UnknownKeys) -> Result<Vec<FileGroup>, Vec
 }
 
 /// Like [`read_file`], but keeps the rules that have a [`Rule::template_mistake`].
-///
-/// # Errors
-/// As [`read_file`].
 pub fn read_file_leniently(
     text: &str,
     unknown: UnknownKeys,
@@ -144,9 +141,6 @@ fn read(
 }
 
 /// Reads one group, as Mimir's API takes it.
-///
-/// # Errors
-/// As [`read_file`].
 pub fn read_group(text: &str) -> Result<Group, Vec<RuleError>> {
     let mut specs: Vec<GroupSpec> = documents(text).map_err(|error| vec![error.into()])?;
     match specs.pop().filter(|spec| specs.is_empty() && !spec.unknown.contains_key("groups")) {

@@ -94,7 +94,7 @@ impl StorageError {
 
 /// The text of an error, and of each cause that it does not show itself. An HTTP client says "error
 /// sending request" for a timeout and for an unknown CA alike.
-pub(crate) fn with_causes(error: &dyn Error) -> String {
+pub fn with_causes(error: &dyn Error) -> String {
     let mut text = error.to_string();
     for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
         let cause = cause.to_string();

@@ -159,9 +159,6 @@ impl Head {
     }
 
     /// Like [`Head::open`], on several threads.
-    ///
-    /// # Errors
-    /// As [`Head::open`].
     pub fn open_on(
         files: Arc<dyn Files>,
         dir: &Path,

@@ -24,6 +24,6 @@ pub mod tls;
 pub mod usage;
 
 pub use budget::{Budget, SharedMemory};
-pub use error::StorageError;
+pub use error::{StorageError, with_causes};
 pub use packed::PackedSeries;
 pub use series::{Chunk, ChunkView, ENCODING_XOR, Selection, SeriesChunks, resolution_rank};

@@ -14,9 +14,6 @@ impl Cluster {
     }
 
     /// Records the endpoints that this node reads.
-    ///
-    /// # Errors
-    /// As [`Cluster::propose`].
     pub async fn report_endpoints(&self, endpoints: Arc<BTreeSet<Endpoint>>) -> Result<Answer> {
         self.membership.propose(Change::ReportEndpoints { node: self.node_id(), endpoints }).await
     }

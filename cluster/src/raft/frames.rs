@@ -123,9 +123,6 @@ fn encode<T: Serialize>(kind: u8, value: &T) -> io::Result<Vec<u8>> {
 }
 
 /// Reads a frame.
-///
-/// # Errors
-/// Why the frame is unreadable.
 pub fn decode(payload: &[u8]) -> std::result::Result<Frame, String> {
     let [version, kind, json @ ..] = payload else { return Err("cut short".to_owned()) };
     if *version != VERSION {

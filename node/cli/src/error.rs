@@ -32,17 +32,6 @@ impl CliError {
 }
 
 /// The error and its causes, on one line.
-pub(super) fn chain(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        let words = error.to_string();
-        // Some errors repeat the text of their cause.
-        if !text.contains(&words) {
-            text.push_str(": ");
-            text.push_str(&words);
-        }
-        cause = error.source();
-    }
-    text.replace('\n', " ")
+pub(super) fn chain(error: &dyn std::error::Error) -> String {
+    storage::with_causes(error).replace('\n', " ")
 }

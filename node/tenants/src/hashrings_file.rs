@@ -52,9 +52,6 @@ struct Entry {
 
 impl HashringsFile {
     /// Reads the file or the text that the flags name, if any.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn open(config: &ReceiveConfig) -> Result<HashringsFile, String> {
         let file = HashringsFile { path: config.hashrings_file.clone(), ..Default::default() };
         if let Some(text) = &config.hashrings {
@@ -65,9 +62,6 @@ impl HashringsFile {
     }
 
     /// Reads the file again; whether it has changed. After an error the old routes stay.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn reload(&self) -> Result<bool, String> {
         if self.path.as_os_str().is_empty() {
             return Ok(false);

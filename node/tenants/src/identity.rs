@@ -22,31 +22,13 @@ pub(super) const TENANTS_MAX: usize = 400;
 /// The values of a token's claims, by their path.
 pub type Claims = BTreeMap<String, Vec<String>>;
 
-/// A permission as the file names it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Right {
-    Write,
-    Read,
-    Rules,
-    Admin,
-    Delete,
-}
-
-const PERMISSIONS: [(Right, Permission); 4] = [
-    (Right::Write, Permission::Write),
-    (Right::Read, Permission::Read),
-    (Right::Rules, Permission::Rules),
-    (Right::Admin, Permission::Admin),
-];
-
 /// What one entry of the users file gives.
 #[derive(Clone, Debug)]
 pub struct Grant {
     /// Names the entry for people.
     pub rule: String,
     pub tenants: TenantScope,
-    pub rights: BTreeSet<Right>,
+    pub permissions: BTreeSet<Permission>,
     /// As typed and as parsed. Without any, all series are visible.
     selectors: Arc<[(String, Vec<Matcher>)]>,
     pub refuses_partial: bool,
@@ -56,10 +38,10 @@ impl Grant {
     pub(super) fn new(
         rule: String,
         tenants: TenantScope,
-        rights: impl IntoIterator<Item = Right>,
+        permissions: impl IntoIterator<Item = Permission>,
     ) -> Grant {
-        let rights = rights.into_iter().collect();
-        Grant { rule, tenants, rights, selectors: Arc::default(), refuses_partial: false }
+        let permissions = permissions.into_iter().collect();
+        Grant { rule, tenants, permissions, selectors: Arc::default(), refuses_partial: false }
     }
 
     /// Applies the keys `selectors` and `partial_response`.
@@ -76,7 +58,7 @@ impl Grant {
                  visible"
             ));
         }
-        if self.rights != [Right::Read].into() {
+        if self.permissions != [Permission::Read].into() {
             return Err("selectors restrict only reads, so they need permissions: [read]".into());
         }
         let mut regexes = Regexes::default();
@@ -96,7 +78,7 @@ impl Grant {
     pub(super) fn covers(&self, other: &Grant) -> bool {
         !self.is_restricted()
             && self.tenants.covers(&other.tenants)
-            && self.rights.is_superset(&other.rights)
+            && self.permissions.is_superset(&other.permissions)
     }
 
     fn allowed(&self) -> impl Iterator<Item = Allowed> {
@@ -111,7 +93,12 @@ impl Grant {
             TenantScope::Only(own) => own.iter().map(TenantName::to_string).collect(),
         };
         let selectors = self.selectors.iter().map(|(text, _)| text.clone()).collect();
-        GrantRow { rule: self.rule.clone(), tenants, permissions: self.rights.clone(), selectors }
+        GrantRow {
+            rule: self.rule.clone(),
+            tenants,
+            permissions: self.permissions.clone(),
+            selectors,
+        }
     }
 
     /// The grant in one line, for the audit log.
@@ -120,10 +107,12 @@ impl Grant {
             TenantScope::All => ALL.to_owned(),
             TenantScope::Only(own) => Vec::from_iter(own.iter().map(TenantName::as_str)).join("|"),
         };
-        let rights = BTreeSet::from_iter(self.rights.iter().filter(|it| **it != Right::Delete));
-        let delete = if self.rights.contains(&Right::Delete) { " and Delete" } else { "" };
+        let permissions =
+            BTreeSet::from_iter(self.permissions.iter().filter(|it| **it != Permission::Delete));
+        let delete =
+            if self.permissions.contains(&Permission::Delete) { " and Delete" } else { "" };
         let selectors = self.selectors.iter().map(|(text, _)| format!(" {text}"));
-        format!("{rights:?}{delete} for {tenants}{}", String::from_iter(selectors))
+        format!("{permissions:?}{delete} for {tenants}{}", String::from_iter(selectors))
     }
 }
 
@@ -164,7 +153,7 @@ pub struct Identity {
 
 impl Identity {
     pub(super) fn new(name: String, credential: &'static str, grants: Vec<Grant>) -> Identity {
-        let readable = tenants_with(&grants, &[Right::Read]);
+        let readable = tenants_with(&grants, &[Permission::Read]);
         let hidden = grants.iter().filter(|grant| {
             grant.is_restricted() && !readable.as_ref().is_some_and(|it| it.covers(&grant.tenants))
         });
@@ -172,13 +161,14 @@ impl Identity {
         let restricted = hidden.map(|hidden| {
             let tenants = readable.iter().fold(hidden, |all, more| all.joined(more)).into();
             let permissions = [Permission::Read].into();
-            let readers = grants.iter().filter(|grant| grant.rights.contains(&Right::Read));
+            let readers =
+                grants.iter().filter(|grant| grant.permissions.contains(&Permission::Read));
             let policy = LabelPolicy::of(readers.flat_map(Grant::allowed));
             (Arc::new(Caller { name: name.clone(), tenants, permissions }), Arc::new(policy))
         });
         Identity {
-            writer: caller_with(&name, &grants, &[Right::Write]),
-            reader: caller_with(&name, &grants, &[Right::Read]),
+            writer: caller_with(&name, &grants, &[Permission::Write]),
+            reader: caller_with(&name, &grants, &[Permission::Read]),
             name,
             credential,
             expires_ms: None,
@@ -190,8 +180,8 @@ impl Identity {
 
     /// Whoever calls a node without users.
     pub fn anyone() -> Identity {
-        let rights = PERMISSIONS.map(|(right, _)| right).into_iter().chain([Right::Delete]);
-        let grant = Grant::new("the node has no users".to_owned(), TenantScope::All, rights);
+        let grant =
+            Grant::new("the node has no users".to_owned(), TenantScope::All, Permission::ALL);
         Identity::new(String::new(), "none", vec![grant])
     }
 
@@ -200,11 +190,11 @@ impl Identity {
         Identity::new(String::new(), "none", Vec::new())
     }
 
-    /// The caller with the tenants for which the user has any of these rights, without selectors.
-    pub fn caller(&self, any_of: &[Right]) -> Option<Arc<Caller>> {
+    /// The caller with the tenants for which the user has any of these permissions, without selectors.
+    pub fn caller(&self, any_of: &[Permission]) -> Option<Arc<Caller>> {
         match any_of {
-            [Right::Write] => self.writer.clone(),
-            [Right::Read] => self.reader.clone(),
+            [Permission::Write] => self.writer.clone(),
+            [Permission::Read] => self.reader.clone(),
             _ => caller_with(&self.name, &self.grants, any_of),
         }
     }
@@ -217,7 +207,8 @@ impl Identity {
     /// Whether a grant to write names tenants. A write must then name one, as for any such user,
     /// even if another grant has all tenants.
     pub fn writes_own_tenants(&self) -> bool {
-        let mut giving = self.grants.iter().filter(|grant| grant.rights.contains(&Right::Write));
+        let mut giving =
+            self.grants.iter().filter(|grant| grant.permissions.contains(&Permission::Write));
         giving.any(|grant| grant.tenants != TenantScope::All || grant.is_restricted())
     }
 
@@ -260,7 +251,7 @@ pub struct Whoami {
 pub struct GrantRow {
     pub rule: String,
     pub tenants: Vec<String>,
-    pub permissions: BTreeSet<Right>,
+    pub permissions: BTreeSet<Permission>,
     pub selectors: Vec<String>,
 }
 
@@ -273,21 +264,21 @@ impl From<TenantScope> for Tenants {
     }
 }
 
-/// `None` if no grant without selectors has any of the rights.
-fn tenants_with(grants: &[Grant], any_of: &[Right]) -> Option<TenantScope> {
+/// `None` if no grant without selectors has any of the permissions.
+fn tenants_with(grants: &[Grant], any_of: &[Permission]) -> Option<TenantScope> {
     let giving = grants.iter().filter(|grant| {
-        !grant.is_restricted() && any_of.iter().any(|right| grant.rights.contains(right))
+        !grant.is_restricted() && any_of.iter().any(|right| grant.permissions.contains(right))
     });
     giving.map(|grant| grant.tenants.clone()).reduce(|all, more| all.joined(&more))
 }
 
 /// The caller has only those permissions that hold for all of its tenants.
-fn caller_with(name: &str, grants: &[Grant], any_of: &[Right]) -> Option<Arc<Caller>> {
+fn caller_with(name: &str, grants: &[Grant], any_of: &[Permission]) -> Option<Arc<Caller>> {
     let tenants = tenants_with(grants, any_of)?;
-    let held = PERMISSIONS.into_iter().filter(|(right, _)| {
-        tenants_with(grants, &[*right]).is_some_and(|with_right| with_right.covers(&tenants))
+    let held = Permission::ALL.into_iter().filter(|permission| {
+        tenants_with(grants, &[*permission]).is_some_and(|given| given.covers(&tenants))
     });
-    let permissions = held.map(|(_, permission)| permission).collect();
+    let permissions = held.collect();
     Some(Arc::new(Caller { name: name.to_owned(), tenants: tenants.into(), permissions }))
 }
 
@@ -295,9 +286,9 @@ fn caller_with(name: &str, grants: &[Grant], any_of: &[Right]) -> Option<Arc<Cal
 mod tests {
     use super::*;
 
-    fn grant(tenants: &str, rights: &[Right], selector: Option<&str>) -> Grant {
+    fn grant(tenants: &str, permissions: &[Permission], selector: Option<&str>) -> Grant {
         let names = Vec::from_iter(tenants.split(' ').map(str::to_owned));
-        let grant = Grant::new(String::new(), tenants_named(&names).unwrap(), rights.to_vec());
+        let grant = Grant::new(String::new(), tenants_named(&names).unwrap(), permissions.to_vec());
         grant.with(selector.map(|text| vec![text.to_owned()]), None).unwrap()
     }
 
@@ -311,32 +302,35 @@ mod tests {
     #[test]
     fn a_permission_holds_only_for_the_tenants_of_its_own_grant() {
         let grants = vec![
-            grant("*", &[Right::Read], None),
-            grant("a", &[Right::Admin, Right::Write], None),
-            grant("b", &[Right::Write], None),
+            grant("*", &[Permission::Read], None),
+            grant("a", &[Permission::Admin, Permission::Write], None),
+            grant("b", &[Permission::Write], None),
         ];
         let user = Identity::new("u".to_owned(), "", grants);
-        assert_eq!(shown(user.caller(&[Right::Read])), "abc {Read}");
-        assert_eq!(shown(user.caller(&[Right::Write])), "ab {Write, Read}");
-        assert_eq!(shown(user.caller(&[Right::Admin])), "a {Write, Read, Admin}");
-        assert_eq!(shown(user.caller(&[Right::Admin, Right::Read])), "abc {Read}");
-        assert_eq!(shown(user.caller(&[Right::Delete])), "none");
+        assert_eq!(shown(user.caller(&[Permission::Read])), "abc {Read}");
+        assert_eq!(shown(user.caller(&[Permission::Write])), "ab {Write, Read}");
+        assert_eq!(shown(user.caller(&[Permission::Admin])), "a {Write, Read, Admin}");
+        assert_eq!(shown(user.caller(&[Permission::Admin, Permission::Read])), "abc {Read}");
+        assert_eq!(shown(user.caller(&[Permission::Delete])), "none");
     }
 
     #[test]
     fn only_the_restricted_caller_has_the_tenants_with_selectors() {
         let grants = vec![
-            grant("a", &[Right::Read, Right::Rules], None),
-            grant("a b", &[Right::Read], Some("{job='x'}")),
+            grant("a", &[Permission::Read, Permission::Rules], None),
+            grant("a b", &[Permission::Read], Some("{job='x'}")),
         ];
         let user = Identity::new("u".to_owned(), "", grants);
-        assert_eq!(shown(user.caller(&[Right::Read])), "a {Read, Rules}");
+        assert_eq!(shown(user.caller(&[Permission::Read])), "a {Read, Rules}");
         assert_eq!(shown(user.restricted().map(|it| it.0.clone())), "ab {Read}");
     }
 
     #[test]
     fn selectors_restrict_nobody_who_may_read_the_whole_tenant() {
-        let grants = vec![grant("*", &[Right::Read], None), grant("a", &[Right::Read], Some("up"))];
+        let grants = vec![
+            grant("*", &[Permission::Read], None),
+            grant("a", &[Permission::Read], Some("up")),
+        ];
         assert!(Identity::new("u".to_owned(), "", grants).restricted().is_none());
     }
 }

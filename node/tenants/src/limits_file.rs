@@ -248,9 +248,6 @@ pub(super) fn limit(given: Option<usize>, other: usize) -> usize {
 
 impl Limits {
     /// Limits without a file.
-    ///
-    /// # Errors
-    /// What is wrong with the text.
     pub fn fixed(text: &str) -> Result<Limits, String> {
         let limits = Limits::default();
         limits.replace(text.to_owned())?;
@@ -258,9 +255,6 @@ impl Limits {
     }
 
     /// Reads the file; without one, the defaults count.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn open(path: &Path) -> Result<Limits, String> {
         let limits = Limits { path: path.to_owned(), ..Limits::default() };
         limits.reload()?;
@@ -319,9 +313,6 @@ impl Limits {
     }
 
     /// Reads the file again; whether it has changed. After an error the old limits stay.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn reload(&self) -> Result<bool, String> {
         let reloaded = self.read_again();
         self.is_refused.store(reloaded.is_err(), Ordering::Relaxed);

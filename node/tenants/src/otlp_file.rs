@@ -161,9 +161,6 @@ fn keys(name: &str, list: &Option<Vec<String>>) -> Result<Option<BTreeSet<String
 
 impl OtlpFile {
     /// Reads the file; without one, the defaults of Prometheus count.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn open(path: &Path) -> Result<OtlpFile, String> {
         let file = OtlpFile { path: path.to_owned(), current: RwLock::default() };
         file.reload()?;
@@ -171,9 +168,6 @@ impl OtlpFile {
     }
 
     /// Reads the file again; whether it has changed. After an error the old settings stay.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn reload(&self) -> Result<bool, String> {
         if self.path.as_os_str().is_empty() {
             return Ok(false);

@@ -58,9 +58,6 @@ impl RuleFiles {
     }
 
     /// Reads the files again; whether the groups have changed. After an error the old ones stay.
-    ///
-    /// # Errors
-    /// As [`RuleFiles::open`].
     pub fn reload(&self) -> Result<bool, String> {
         if self.patterns.is_empty() {
             return Ok(false);

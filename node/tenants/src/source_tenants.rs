@@ -7,8 +7,9 @@ use proto::scope::TenantScope;
 use proto::{MatchOp, Matcher, TenantName};
 use rules::Group;
 
-use super::identity::{Identity, Right};
+use super::identity::Identity;
 use super::label_policy::{Allowed, LabelPolicy};
+use super::users::Permission;
 
 pub const DISABLED: &str = "source_tenants works only in rule files, unless all nodes have \
     --rules.tenant-federation";
@@ -83,7 +84,7 @@ impl SourceTenants {
                  --http.config: send the group as a user who is"
             ));
         };
-        let reader = user.caller(&[Right::Read]);
+        let reader = user.caller(&[Permission::Read]);
         let mut named = self.scope.named();
         match named.find(|tenant| !reader.as_ref().is_some_and(|it| it.may_name(tenant))) {
             Some(tenant) => Err(format!("user {name} may not read all of source tenant {tenant}")),
@@ -178,7 +179,8 @@ mod tests {
             ("'a*'", "*", Some("{job='x'}"), false),
         ] {
             let names = Vec::from_iter(tenants.split(' ').map(str::to_owned));
-            let grant = Grant::new(String::new(), tenants_named(&names).unwrap(), [Right::Read]);
+            let grant =
+                Grant::new(String::new(), tenants_named(&names).unwrap(), [Permission::Read]);
             let grant = grant.with(selector.map(|it| vec![it.to_owned()]), None).unwrap();
             let user = Identity::new(String::new(), "", vec![grant]);
             let checked = sources_of(sources).check_author("u", Some(&user));

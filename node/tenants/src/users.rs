@@ -12,12 +12,12 @@ use journal::files::Files;
 use parking_lot::Mutex;
 use proto::TenantName;
 use rustls::pki_types::{CertificateDer, ServerName};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, timeout_at};
 
 use super::certificate::TenantField;
-use super::identity::{Grant, Identity, Right};
+use super::identity::{Grant, Identity};
 use super::issuers::{Issuers, TokenError};
 use proto::scope::TenantScope;
 
@@ -33,7 +33,7 @@ const QUEUES: usize = 64;
 pub(super) type Digest = [u8; 32];
 
 /// What a user may do.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Permission {
     Write,
@@ -42,6 +42,13 @@ pub enum Permission {
     /// Change routes, members and hashrings, and delete the user's own tenants. Changes that may
     /// destroy the samples of other tenants also need [`Tenants::All`].
     Admin,
+    /// Delete series.
+    Delete,
+}
+
+impl Permission {
+    pub const ALL: [Permission; 5] =
+        [Self::Write, Self::Read, Self::Rules, Self::Admin, Self::Delete];
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -268,8 +275,7 @@ impl Users {
         blocking: &Blocking,
     ) -> Result<Option<Arc<Caller>>, Busy> {
         let user = self.user_of(credentials, blocking).await?;
-        let all = [Right::Write, Right::Read, Right::Rules, Right::Admin, Right::Delete];
-        Ok(user.and_then(|user| user.caller(&all)))
+        Ok(user.and_then(|user| user.caller(&Permission::ALL)))
     }
 
     /// The user of the file with these credentials.
@@ -377,7 +383,8 @@ fn named_by(certificate: &CertificateDer<'_>, list: &UserList) -> Option<Arc<Ide
         TenantName::new(&super::certificate::tenant_in(list.tenant_field?, certificate)?).ok()?;
     let name = format!("of tenant {tenant}");
     let rule = "--receive.tenant-certificate-field".to_owned();
-    let grant = Grant::new(rule, TenantScope::Only([tenant].into()), [Right::Write, Right::Read]);
+    let grant =
+        Grant::new(rule, TenantScope::Only([tenant].into()), [Permission::Write, Permission::Read]);
     Some(Arc::new(Identity::new(name, "certificate", vec![grant])))
 }
 

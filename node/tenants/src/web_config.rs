@@ -12,9 +12,9 @@ use serde::de::IgnoredAny;
 
 use self::tls::TlsSection;
 pub use self::tls::{ClientAuth, TlsFiles, TlsVersion};
-use super::identity::{Grant, Identity, Right, listed, tenants_named};
+use super::identity::{Grant, Identity, listed, tenants_named};
 use super::issuers::file::{IssuerEntry, issuers_of};
-use super::users::UserList;
+use super::users::{Permission, UserList};
 use config::yaml::{self, by_name, or_default};
 use proto::scope::TenantScope;
 
@@ -54,7 +54,7 @@ struct Entry {
     bearer_token_sha256: Option<String>,
     client_san: Option<String>,
     tenants: Vec<String>,
-    permissions: BTreeSet<Right>,
+    permissions: BTreeSet<Permission>,
     #[serde(default, deserialize_with = "listed")]
     selectors: Option<Vec<String>>,
     partial_response: Option<bool>,
@@ -62,14 +62,12 @@ struct Entry {
 
 impl WebConfig {
     /// Reads the text of the file at `path`. Paths in it begin at its folder.
-    ///
-    /// # Errors
-    /// What is wrong with it.
     pub fn parse(path: &Path, text: &str) -> Result<WebConfig, String> {
         let file: File = yaml::document(text)?;
         let mut users = UserList::default();
         for (name, hash) in file.basic_auth_users {
-            let rights = [Right::Write, Right::Read, Right::Rules, Right::Admin];
+            let rights =
+                [Permission::Write, Permission::Read, Permission::Rules, Permission::Admin];
             let grant = Grant::new("basic_auth_users".to_owned(), TenantScope::All, rights);
             add_password(&mut users, Arc::new(Identity::new(name, "password", vec![grant])), hash)?;
         }
@@ -100,7 +98,7 @@ impl WebConfig {
 
 fn add(users: &mut UserList, entry: Entry) -> Result<(), String> {
     let Entry { username, password, bearer_token_sha256, client_san, permissions, .. } = entry;
-    if permissions.contains(&Right::Delete) && username.is_empty() {
+    if permissions.contains(&Permission::Delete) && username.is_empty() {
         return Err("a user with the permission delete needs a name".to_owned());
     }
     let grant = tenants_named(&entry.tenants)

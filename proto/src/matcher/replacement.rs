@@ -39,9 +39,6 @@ impl<'t> Replacement<'t> {
     }
 
     /// Compiles a pattern that may match any part of a value, as Go's `regexp.Compile` does.
-    ///
-    /// # Errors
-    /// As [`Replacement::new`].
     pub fn anywhere(pattern: &str, template: &'t str) -> Result<Replacement<'t>, MatcherError> {
         Replacement::within_limits(pattern, pattern, template)
     }

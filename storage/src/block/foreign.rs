@@ -39,9 +39,6 @@ pub(crate) enum NoTenant {
 
 impl ReadOptions {
     /// The tenant of a block with these external labels.
-    ///
-    /// # Errors
-    /// Why it has none.
     pub(crate) fn tenant_of(
         &self,
         labels: &BTreeMap<String, String>,

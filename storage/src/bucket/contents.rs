@@ -32,9 +32,6 @@ pub struct StoredBlock {
 }
 
 /// All blocks of a bucket, those with the oldest samples first, and those without a meta last.
-///
-/// # Errors
-/// The bucket does not answer.
 pub async fn list_blocks(bucket: &Bucket) -> Result<Vec<StoredBlock>, StorageError> {
     let mut reads = Vec::new();
     for (ulid, sizes) in Objects::list(bucket, None).await?.blocks {

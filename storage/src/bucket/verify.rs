@@ -29,9 +29,6 @@ pub struct Fault {
 /// Reads all blocks of a bucket, except those that are marked for deletion and the unfinished
 /// results of jobs. Calls `tell` before each with the number of blocks that are done, and of all.
 /// Returns what is wrong.
-///
-/// # Errors
-/// The bucket does not answer.
 pub async fn verify_bucket(
     bucket: &Bucket,
     mut tell: impl FnMut(usize, usize),

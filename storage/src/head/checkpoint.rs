@@ -114,9 +114,6 @@ impl Head {
     }
 
     /// The same, but the files of older frames are removed; see [`Journal::start_afresh`].
-    ///
-    /// # Errors
-    /// As [`Head::finish_checkpoint`].
     pub fn finish_checkpoint_erasing(&self, done: Checkpointed) -> Result<(), StorageError> {
         self.finish_checkpoint_by(done, Journal::erase)
     }

@@ -20,9 +20,6 @@ fn bytes_of(key: &GroupKey, group: &StoredGroup) -> usize {
 
 impl GroupKey {
     /// Checks the sizes of a group of this name.
-    ///
-    /// # Errors
-    /// Which limit it is over.
     pub fn check(&self, packed: &str) -> Result<(), String> {
         TenantName::new(&self.tenant).map_err(|error| error.to_string())?;
         for (what, text) in [("namespace", &self.namespace), ("name", &self.name)] {

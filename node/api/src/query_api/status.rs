@@ -10,7 +10,7 @@ use env::server::endpoints::sees_cluster;
 use env::server::tenancy::names_tenants;
 use ruler::backfill_client::date;
 use serde_json::{Value, json};
-use tenants::identity::Right;
+use tenants::users::Permission;
 
 use super::QueryApi;
 use super::reply::{ApiError, found, respond};
@@ -43,8 +43,10 @@ pub(crate) async fn replayed() -> HttpResponse {
 /// Version and origin. By `features` Grafana knows that its user may change rules.
 pub(crate) async fn build_info(request: HttpRequest) -> HttpResponse {
     let caller = caller_of(&request);
-    let of_rules =
-        request.extensions().get::<Access>().and_then(|it| it.identity.caller(&[Right::Rules]));
+    let of_rules = request
+        .extensions()
+        .get::<Access>()
+        .and_then(|it| it.identity.caller(&[Permission::Rules]));
     let may_change = caller.name.is_empty() || of_rules.is_some();
     data(&json!({
         "version": env!("CARGO_PKG_VERSION"), "revision": "", "branch": "", "buildUser": "",

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use proto::scope::TenantScope;
-use tenants::identity::{Identity, Right};
+use tenants::identity::Identity;
 use tenants::label_policy::{LabelPolicy, Restriction};
 use tenants::users::{Caller, Permission, Tenants};
 
@@ -88,27 +88,29 @@ fn caller_for(identity: &Identity, wanted: Wanted) -> Option<Arc<Caller>> {
         Need::Nothing | Need::Login => {
             Some(Arc::new(Caller { name: identity.name.clone(), ..nobody() }))
         }
-        Need::Write => identity.caller(&[Right::Write]),
-        Need::Read => identity.caller(&[Right::Read]),
-        Need::Rules if wanted.is_get => identity.caller(&[Right::Rules, Right::Read]),
+        Need::Write => identity.caller(&[Permission::Write]),
+        Need::Read => identity.caller(&[Permission::Read]),
+        Need::Rules if wanted.is_get => identity.caller(&[Permission::Rules, Permission::Read]),
         // The handler refuses the change of a reader.
-        Need::Rules => identity.caller(&[Right::Rules]).or_else(|| identity.caller(&[Right::Read])),
+        Need::Rules => {
+            identity.caller(&[Permission::Rules]).or_else(|| identity.caller(&[Permission::Read]))
+        }
         Need::Tenants | Need::Cancel => {
-            let mut caller = identity.caller(&[Right::Admin, Right::Read])?;
+            let mut caller = identity.caller(&[Permission::Admin, Permission::Read])?;
             // Here it only shows the counts of all tenants, which any administrator may see.
-            if identity.caller(&[Right::Admin]).is_some() {
+            if identity.caller(&[Permission::Admin]).is_some() {
                 Arc::make_mut(&mut caller).permissions.insert(Permission::Admin);
             }
             Some(caller)
         }
-        Need::Delete => identity.caller(&[Right::Delete]),
+        Need::Delete => identity.caller(&[Permission::Delete]),
         Need::Cluster => {
-            let reader = identity.caller(&[Right::Read]).filter(|reader| sees_cluster(reader));
-            identity.caller(&[Right::Admin]).or(reader)
+            let reader = identity.caller(&[Permission::Read]).filter(|reader| sees_cluster(reader));
+            identity.caller(&[Permission::Admin]).or(reader)
         }
-        Need::Admin => identity.caller(&[Right::Admin]),
+        Need::Admin => identity.caller(&[Permission::Admin]),
         Need::AdminOfAll => {
-            identity.caller(&[Right::Admin]).filter(|it| it.tenants == Tenants::All)
+            identity.caller(&[Permission::Admin]).filter(|it| it.tenants == Tenants::All)
         }
     }
 }

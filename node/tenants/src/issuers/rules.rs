@@ -10,7 +10,8 @@ use regex::Regex;
 use serde::Deserialize;
 use serde_json::Value;
 
-use crate::identity::{Claims, Grant, Identity, Right, listed, tenants_named};
+use crate::identity::{Claims, Grant, Identity, listed, tenants_named};
+use crate::users::Permission;
 
 /// A rule as the file has it.
 #[derive(Deserialize)]
@@ -24,7 +25,7 @@ pub(super) struct RuleEntry {
     #[serde(default, deserialize_with = "or_default")]
     tenants: Vec<String>,
     tenants_from: Option<TenantsFrom>,
-    permissions: BTreeSet<Right>,
+    permissions: BTreeSet<Permission>,
     #[serde(default, deserialize_with = "listed")]
     selectors: Option<Vec<String>>,
     partial_response: Option<bool>,
@@ -100,8 +101,9 @@ impl Rule {
             return Err("it needs either tenants or tenants_from".to_owned());
         }
         // Rules could copy hidden series into visible ones, and deletions show their labels.
-        let reveals = [Right::Rules, Right::Delete].iter().any(|it| entry.permissions.contains(it));
-        if reveals && !entry.permissions.contains(&Right::Read) {
+        let reveals =
+            [Permission::Rules, Permission::Delete].iter().any(|it| entry.permissions.contains(it));
+        if reveals && !entry.permissions.contains(&Permission::Read) {
             return Err("the permissions rules and delete show all series: add read".to_owned());
         }
         let exact = entry.claims.into_iter().map(|(claim, value)| (claim, regex::escape(&value)));
