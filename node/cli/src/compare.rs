@@ -230,7 +230,8 @@ fn leniency_of(flags: &CompareFlags) -> Result<Leniency, CliError> {
 /// The old system and granary.
 fn remotes(flags: &CompareFlags) -> Result<[Remote; 2], CliError> {
     let NodeFlags { node, login } = &flags.node;
-    let (old, new) = (url_of("--old", &flags.old)?, url_of("--node", node)?);
+    let old = url_of("--old", &flags.old)?;
+    let new = url_of("--node", node)?;
     if old == new && flags.old_tenant.is_none() {
         return Err(CliError::Usage("--old and --node are the same server".to_owned()));
     }

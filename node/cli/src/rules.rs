@@ -96,7 +96,8 @@ pub(super) fn run(command: RulesCommand, now_ms: fn() -> i64) -> ExitCode {
 
 fn check(flags: &RuleCheckFlags) -> Result<u8, CliError> {
     flags.syntax.warn_of_unknown_features();
-    let (files, unknown) = (&flags.files, flags.syntax.unknown_keys());
+    let files = &flags.files;
+    let unknown = flags.syntax.unknown_keys();
     let finds_duplicates = flags.lint.iter().all(|lint| lint != "none");
     let mut read =
         Vec::from_iter(files.iter().map(|path| (path.display().to_string(), text_of(path))));

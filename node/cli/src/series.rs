@@ -102,7 +102,8 @@ pub(super) fn text_of(command: SeriesCommand, now_ms: i64) -> Result<String, Cli
 }
 
 fn delete(flags: &DeleteFlags, now_ms: i64) -> Result<String, CliError> {
-    let (admin, skips_delay) = (&flags.admin, flags.skip_delay);
+    let admin = &flags.admin;
+    let skips_delay = flags.skip_delay;
     let ask = || {
         let mut question = question(admin, "delete_series")?
             .with_all("match[]", &flags.selectors)

@@ -190,7 +190,7 @@ impl Identity {
         Identity::new(String::new(), "none", Vec::new())
     }
 
-    /// The caller with the tenants for which the user has any of these permissions, without selectors.
+    /// The caller with the tenants for which a grant without selectors has any of these.
     pub fn caller(&self, any_of: &[Permission]) -> Option<Arc<Caller>> {
         match any_of {
             [Permission::Write] => self.writer.clone(),

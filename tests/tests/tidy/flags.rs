@@ -22,10 +22,9 @@ fn flags(text: &str) -> Vec<&str> {
 fn defined_flags(text: &str) -> Vec<String> {
     let mut found = ids(text, ".long(\"");
     found.extend(ids(text, "long = \""));
-    found.extend(ids(text, "times::argument(\""));
-    found.extend(ids(text, " flag(\""));
     for rest in text.split("#[arg(long").skip(1).filter(|rest| !rest.starts_with(" =")) {
-        let field = rest.split("pub ").nth(1).and_then(|rest| rest.split(':').next());
+        let mut lines = rest.lines().map(|line| line.trim().trim_start_matches("pub "));
+        let field = lines.find_map(|line| line.split_once(": ")).map(|(name, _)| name);
         found.extend(field.map(|name| name.replace('_', "-")));
     }
     found

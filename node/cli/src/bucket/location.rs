@@ -43,8 +43,8 @@ impl BucketFlag {
         Ok((config.map_err(|error| CliError::Usage(format!("{origin}: {error}")))?, origin))
     }
 
-    /// Unlike `cluster recover`, these commands stay root, because only root may be able to read their
-    /// input.
+    /// Unlike `cluster recover`, these commands stay root, because only root may be able to read
+    /// their input.
     pub(crate) fn open_to_write(&self) -> Result<(Bucket, Runtime), CliError> {
         let (config, origin) = self.config()?;
         if let Provider::Filesystem { directory } = &config.provider

@@ -30,7 +30,8 @@ pub(crate) struct DeleteTenantFlags {
 }
 
 pub(super) fn delete(flags: &DeleteTenantFlags) -> Result<String, CliError> {
-    let (admin, tenant) = (&flags.admin, super::tenant_of(&flags.tenant)?);
+    let admin = &flags.admin;
+    let tenant = super::tenant_of(&flags.tenant)?;
     let path = ["tenants", tenant.as_str(), "delete"];
     let found: TenantData = Question::post(admin, &path)?.with("dry_run", "true").answer_of()?;
     let has_none = found.nodes.is_empty() && found.blocks + found.foreign_blocks == 0;

@@ -161,7 +161,8 @@ fn rules_reading(
             if rules.len() < RULES_MAX
                 && selectors_of(&rule.expr).iter().flatten().any(selects_some)
             {
-                let (namespace, group) = (key.namespace.clone(), key.name.clone());
+                let namespace = key.namespace.clone();
+                let group = key.name.clone();
                 rules.push(ReadingRule { namespace, group, name: rule.name });
             }
         }
