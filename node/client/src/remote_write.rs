@@ -170,7 +170,7 @@ async fn judge(response: reqwest::Response) -> Attempt {
         drain(response).await;
         return Attempt::Acked(code);
     }
-    let wait = crate::retry_after(response.headers());
+    let wait = crate::retry_after(response.headers(), None);
     let body = read_error_text(response).await;
     if code == 429 || status.is_server_error() {
         let reason = format!("status {code}: {body}");

@@ -3,17 +3,15 @@
 use std::time::Duration;
 
 use chrono::DateTime;
-use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
+use reqwest::header::{HeaderMap, RETRY_AFTER};
 
-/// The pause that a response asks for. A date counts from the response's own, because the two
-/// clocks may differ.
-pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
-    let text = |name| Some(headers.get(name)?.to_str().ok()?.trim());
-    let date = |name| DateTime::parse_from_rfc2822(text(name)?).ok();
-    match text(RETRY_AFTER)?.parse() {
-        Ok(seconds) => Some(Duration::from_secs(seconds)),
-        Err(_) => (date(RETRY_AFTER)? - date(DATE)?).to_std().ok(),
-    }
+/// The pause that a response asks for. A caller without a wall clock ignores dates.
+pub fn retry_after(headers: &HeaderMap, now_ms: Option<i64>) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    text.parse().map(Duration::from_secs).ok().or_else(|| {
+        let at_ms = DateTime::parse_from_rfc2822(text).ok()?.timestamp_millis();
+        u64::try_from(at_ms - now_ms?).ok().map(Duration::from_millis)
+    })
 }
 
 #[cfg(test)]
@@ -28,9 +26,9 @@ mod tests {
             ("Thu, 01 Jan 1970 00:00:00 GMT", None),
             ("soon", None),
         ] {
-            let pairs = [(RETRY_AFTER, text), (DATE, "Thu, 01 Jan 1970 00:00:01 GMT")];
-            let headers = HeaderMap::from_iter(pairs.map(|(name, it)| (name, it.parse().unwrap())));
-            assert_eq!(retry_after(&headers), seconds.map(Duration::from_secs), "{text}");
+            let headers = HeaderMap::from_iter([(RETRY_AFTER, text.parse().unwrap())]);
+            let wait = retry_after(&headers, Some(1_000));
+            assert_eq!(wait, seconds.map(Duration::from_secs), "{text}");
         }
     }
 }

@@ -36,12 +36,17 @@ const VICTORIA_ROUTES: [&str; 3] = ["/api/v1/write", "/api/v1/push", "/prometheu
 pub(super) struct HttpReceiver {
     http: Http,
     url: Url,
+    now_ms: fn() -> i64,
     is_victoria: Cell<bool>,
     suits_victoria: bool,
 }
 
 impl HttpReceiver {
-    pub(super) fn new(url: Url, flags: &ExportFlags) -> Result<HttpReceiver, CliError> {
+    pub(super) fn new(
+        url: Url,
+        flags: &ExportFlags,
+        now_ms: fn() -> i64,
+    ) -> Result<HttpReceiver, CliError> {
         let login = flags.target_login_file.as_deref().map(Path::new);
         let login = login.map(|path| ("target.http.config.file", path));
         let http = client_for(naming(flags.target_tenant.as_deref())?, login)?;
@@ -49,7 +54,7 @@ impl HttpReceiver {
         let suits_victoria = VICTORIA_ROUTES.iter().any(|route| path.ends_with(route))
             && !path.contains("/import/")
             || flags.trust_receiver;
-        Ok(HttpReceiver { http, url, is_victoria: Cell::new(false), suits_victoria })
+        Ok(HttpReceiver { http, url, now_ms, is_victoria: Cell::new(false), suits_victoria })
     }
 
     /// Known after the first response.
@@ -121,7 +126,7 @@ impl Receiver for HttpReceiver {
                        this URL there, give --trust-receiver";
             return Reply::Unusable(why.to_owned());
         }
-        judge(status, &headers, &read_error_text(response).await)
+        judge(status, &headers, &read_error_text(response).await, (self.now_ms)())
     }
 }
 
@@ -159,7 +164,7 @@ fn encode(runs: &[Run<'_>]) -> RequestWriter {
     request
 }
 
-fn judge(status: u16, headers: &HeaderMap, body: &str) -> Reply {
+fn judge(status: u16, headers: &HeaderMap, body: &str, now_ms: i64) -> Reply {
     let header = |name| headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or("");
     let is_page =
         header(CONTENT_TYPE).starts_with("text/html") && !body.is_empty() || body.starts_with('<');
@@ -168,7 +173,7 @@ fn judge(status: u16, headers: &HeaderMap, body: &str) -> Reply {
         false => format!("status {status}: {:.400}", body.replace('\n', "; ")),
     };
     let words = body.to_lowercase().replace(['-', '_'], " ");
-    let wait = retry_after(headers).map(|wait| wait.min(RETRY_AFTER_MAX));
+    let wait = retry_after(headers, Some(now_ms)).map(|wait| wait.min(RETRY_AFTER_MAX));
     match status {
         200..300 if is_page => Reply::Unusable(format!(
             "{why} comes with a web page, such as a login form: check the URL and \
@@ -201,10 +206,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_wait_is_shortened() {
-        let headers = HeaderMap::from_iter([(reqwest::header::RETRY_AFTER, 86_400.into())]);
-        let Reply::Throttled { wait, .. } = judge(429, &headers, "") else { panic!() };
-        assert_eq!(wait, Some(RETRY_AFTER_MAX));
+    fn a_wait_counts_from_now_and_has_a_limit() {
+        for (text, seconds) in [("Thu, 01 Jan 1970 00:00:30 GMT", 29), ("86400", 600)] {
+            let header = (reqwest::header::RETRY_AFTER, text.parse().unwrap());
+            let reply = judge(429, &HeaderMap::from_iter([header]), "", 1_000);
+            let Reply::Throttled { wait, .. } = reply else { panic!("{reply:?}") };
+            assert_eq!(wait, Some(Duration::from_secs(seconds)));
+        }
     }
 
     #[test]
@@ -227,7 +235,7 @@ mod tests {
             (500, "native histograms are disabled", "Unusable"),
             (503, "", "was_sent: true"),
         ] {
-            let reply = format!("{:?}", judge(status, &HeaderMap::new(), body));
+            let reply = format!("{:?}", judge(status, &HeaderMap::new(), body, 0));
             assert!(reply.contains(expected), "{status} {body}: {reply}");
         }
     }

@@ -157,7 +157,7 @@ impl Sender {
         flags: &ExportFlags,
         now_ms: fn() -> i64,
     ) -> Result<Sender, CliError> {
-        let receiver = HttpReceiver::new(url, flags)?;
+        let receiver = HttpReceiver::new(url, flags, now_ms)?;
         let keeps_going = flags.keep_going;
         let is_trusted = flags.trust_receiver;
         Ok(Sender {
