@@ -148,7 +148,8 @@ fn promtool_test(node: &Node, mut next: impl FnMut() -> Case) -> Value {
     let mut input = vec![json!({"series": "granary_ready", "values": "1x20"})];
     for (series, after) in after {
         let was = before.get(&series).copied();
-        let added = after - was.unwrap_or(0.0);
+        // The deletion of a tenant resets its counters.
+        let added = after - was.filter(|was| *was <= after).unwrap_or(0.0);
         if added == 0.0 && series.contains("reason=") {
             continue;
         }
